@@ -21,8 +21,8 @@ pub use cluster::{
 };
 pub use history::{
     Lineage, ObservedPage, ObservedRead, Superseded, check_accurate_errors, check_dots, check_integrity, check_listing,
-    check_lost, check_one_winner, check_resurrected, check_resurrected_at_end, check_siblings, check_stale, covers,
-    is_in_range,
+    check_lost, check_one_winner, check_plain_contexts, check_resurrected, check_resurrected_at_end, check_siblings,
+    check_stale, covers, is_in_range,
 };
 pub(crate) use idempotency::{Attempt, Response, check_effects, check_repeats};
 pub(crate) use locks::{Holder, Lease, check_locks};

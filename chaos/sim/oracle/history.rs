@@ -22,8 +22,9 @@ pub enum Seen {
     /// The write has a token, and supersedes exactly these: the writes that the client observed, and their causal past.
     Exactly(WriteSet),
     /// The write has no token and was acknowledged. According to the response's context, it supersedes at least these.
+    /// [`Oracle::may_cover`] must allow each.
     Claimed(WriteSet),
-    /// The write has no token and was not acknowledged. It may supersede any write sent before its execution.
+    /// The write has no token and was not acknowledged. It may supersede the writes that [`Oracle::may_cover`] allows.
     Unknown,
 }
 
@@ -85,8 +86,10 @@ pub struct Oracle {
     by_key: Vec<Vec<WriteId>>,
     /// For each plain write, the writes recorded by [`Oracle::may_supersede`].
     maybe_superseded: BTreeMap<WriteId, WriteSet>,
-    /// The latest time at which a coordinator may have executed each write that was executed at all.
-    executed: BTreeMap<WriteId, Time>,
+    /// For each plain write that was executed, the writes that its context may cover.
+    coverable: BTreeMap<WriteId, WriteSet>,
+    /// The writes that may have been superseded or may have expired so far. Any context may cover them.
+    maybe_dead: WriteSet,
     /// The largest difference between the errors of the cluster time so far, on any nodes at any times.
     clock_spread: Duration,
     /// The time of each disk loss.
@@ -109,6 +112,12 @@ impl Oracle {
     pub fn begin(&mut self, write: Write) -> WriteId {
         let id = WriteId(self.writes.len() as u32);
         self.by_key[write.key].push(id);
+        if let Seen::Exactly(seen) = &write.seen {
+            self.maybe_dead.union(seen);
+        }
+        if write.expires.is_some() || write.kind == WriteKind::Delete {
+            self.maybe_dead.insert(id);
+        }
         self.writes.push(write);
         id
     }
@@ -120,6 +129,7 @@ impl Oracle {
         write.ended = if status == WriteStatus::Indeterminate { Time::NEVER } else { at };
         if status == WriteStatus::Acknowledged && write.seen == Seen::Unknown {
             write.seen = Seen::Claimed(WriteSet::default());
+            self.coverable.entry(id).or_default().union(&self.maybe_dead);
         }
     }
 
@@ -141,16 +151,31 @@ impl Oracle {
     /// that fact from all disks (clock-reset rule), if `id` deletes a counter, and if it wins a race (race rule).
     pub fn may_supersede(&mut self, id: WriteId, victim: WriteId) {
         self.maybe_superseded.entry(id).or_default().insert(victim);
+        self.maybe_dead.insert(victim);
     }
 
-    /// Records that a coordinator may have executed the write `id`.
-    pub fn record_execution(&mut self, id: WriteId, at: Time) {
-        self.executed.insert(id, at);
+    /// Records that a node may have executed the write `id`, and had stored or received the values of `read` by then.
+    pub fn record_execution(&mut self, id: WriteId, read: &WriteSet) {
+        let write = self.write(id);
+        if write.seen != Seen::Unknown || write.status == WriteStatus::NotWritten {
+            return;
+        }
+        let others = self.of_key(write.key).iter().copied().filter(|other| *other != id);
+        let coverable: WriteSet =
+            others.filter(|other| read.contains(*other) || self.maybe_dead.contains(*other)).collect();
+        self.maybe_dead.union(&coverable);
+        self.coverable.entry(id).or_default().union(&coverable);
     }
 
-    /// Returns the last time recorded by [`Oracle::record_execution`]. The write supersedes no later request.
-    pub fn executed_at(&self, id: WriteId) -> Option<Time> {
-        self.executed.get(&id).copied()
+    /// Returns whether [`Oracle::record_execution`] has recorded the plain write `id`, or it was acknowledged.
+    pub fn was_executed(&self, id: WriteId) -> bool {
+        self.coverable.contains_key(&id)
+    }
+
+    /// Returns whether the context of the plain write `id` may cover `victim`: its coordinator had read that value, or the
+    /// value may have been superseded already.
+    pub fn may_cover(&self, id: WriteId, victim: WriteId) -> bool {
+        self.coverable.get(&id).is_some_and(|coverable| coverable.contains(victim))
     }
 
     /// Lets values expire up to `spread` early, because the cluster time has varied by that much.
@@ -297,7 +322,7 @@ impl Oracle {
         while let Some(id) = open.pop() {
             let mut victims = match self.past(id) {
                 Some(past) => past.clone(),
-                None => self.executed_at(id).into_iter().flat_map(|at| self.possible(key, at.min(horizon))).collect(),
+                None => self.possible(key, horizon).filter(|victim| self.may_cover(id, *victim)).collect(),
             };
             if let Some(possible) = self.maybe_superseded.get(&id) {
                 victims.union(possible);
@@ -412,15 +437,15 @@ mod tests {
     }
 
     #[test]
-    fn unacknowledged_plain_write_may_supersede_only_writes_before_its_execution() {
+    fn unacknowledged_plain_write_may_supersede_only_what_its_coordinator_had_read() {
         let mut oracle = Oracle::new(1, 3);
         let a = oracle.begin(put(Seen::Exactly(set(&[]))));
+        let unread = oracle.begin(put(Seen::Exactly(set(&[]))));
         let b = oracle.begin(put(Seen::Unknown));
-        let late = oracle.begin(Write { invoked: Time(50), ..put(Seen::Exactly(set(&[]))) });
         assert!(!oracle.accounted(0, &set(&[b]), Time::NEVER).contains(a));
-        oracle.record_execution(b, Time(1));
+        oracle.record_execution(b, &set(&[a]));
         let accounted = oracle.accounted(0, &set(&[b]), Time::NEVER);
-        assert!(accounted.contains(a) && !accounted.contains(late));
+        assert!(accounted.contains(a) && !accounted.contains(unread));
         oracle.end(b, WriteStatus::Acknowledged, Time(2));
         assert!(!oracle.accounted(0, &set(&[b]), Time(9)).contains(a), "the response to b does not cover a");
         oracle.claim(b, a);

@@ -1,7 +1,8 @@
 //! The reference model: the history of client writes, and the values that this history allows a key to have.
 //!
-//! The oracle contains no dots, clocks or contexts. The workload derives two of its inputs from the core's contexts: the
-//! writes that a plain write supersedes, and the writes that remain after a majority is lost.
+//! The oracle contains no dots, clocks or contexts. It derives what a plain write may supersede from the values that its
+//! coordinator had stored or received, and the checkers compare the context in the response with that. The workload derives
+//! the writes that remain after a majority is lost from the core's contexts.
 
 mod history;
 mod sums;

@@ -2,7 +2,9 @@
 
 use super::script::{run_script, wait_for};
 use super::simulation::{CHECK_INTERVAL, STARTUP_TIME, Simulation};
-use crate::checkers::{Property, check_accurate_errors, check_dots, check_lost, check_resurrected_at_end};
+use crate::checkers::{
+    Property, check_accurate_errors, check_dots, check_lost, check_plain_contexts, check_resurrected_at_end,
+};
 use crate::engine::Event;
 use crate::oracle::WriteSet;
 use crate::world::World;
@@ -88,6 +90,7 @@ pub(super) fn check_values(simulation: &mut Simulation) {
     for (key, (_, live, _)) in &first_reads {
         cx.report(check_accurate_errors(clients.oracle(), *key, live));
         cx.report(check_lost(clients.oracle(), *key, live));
+        cx.report(check_plain_contexts(clients.oracle(), *key));
         cx.report(check_resurrected_at_end(clients.oracle(), *key, live));
     }
     for (key, (_, live, context)) in &first_reads {

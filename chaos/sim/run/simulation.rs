@@ -354,7 +354,36 @@ impl Simulation {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::NetworkFaults;
     use crate::machine::DunlinMachine;
+
+    /// Lost messages leave gaps in the clock of the only partition, and small quorums let coordinators miss values.
+    #[test]
+    fn plain_writes_spare_the_values_that_their_coordinators_have_missed() {
+        for seed in 0..2 {
+            let mut random = Random::from_seed(seed);
+            let config = RunConfig {
+                partitions: 1,
+                keys: 16,
+                clients: 12,
+                operations: 300,
+                think_time: Duration::from_millis(20),
+                plain: 1.0,
+                reads: 0.1,
+                deletes: 0.1,
+                expiring: 0.0,
+                other_quorums: 1.0,
+                padding: 0,
+                network: NetworkFaults { loss: 0.3, delay: Duration::from_millis(20), ..NetworkFaults::NONE },
+                ..RunConfig::scripted(&mut random, 3, 3)
+            };
+            let mut simulation = Simulation::new(config, random, &DunlinMachine::build, Verbosity::Quiet);
+            simulation.run_safety_phase();
+            simulation.run_liveness_phase();
+            let report = simulation.into_report(seed, String::new());
+            assert!(report.passed(), "{report}");
+        }
+    }
 
     /// Runs the safety phase of a seed. If data from a node that stays down is still in transit afterwards, returns the
     /// simulation and the arrival time of the data.

@@ -368,8 +368,8 @@ impl Clients {
     }
 
     /// Returns whether the effect appends a write that `node` coordinates.
-    pub(crate) fn observe_effect(&mut self, now: Time, node: NodeId, effect: &Effect) -> bool {
-        self.executions.on_effect(now, node, effect, self.workload.oracle_mut())
+    pub(crate) fn observe_effect(&mut self, node: NodeId, effect: &Effect) -> bool {
+        self.executions.on_effect(node, effect, self.workload.oracle_mut())
     }
 
     /// Must be called after `node` has handled a tick.

@@ -1,4 +1,4 @@
-//! Observes when coordinators execute plain writes. Even without a response, that bounds what a write supersedes.
+//! Observes when coordinators execute plain writes. The values that a coordinator knows then bound what the write supersedes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,6 +11,7 @@ use dunlin_model::register::Register;
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{Body, HintBody, Record};
 
+use super::known_values::KnownValues;
 use crate::oracle::{Oracle, WriteId, write_of};
 
 /// Follows deletes and conditional puts without a token from their clients to their coordinators or proposers. Any other put
@@ -22,6 +23,7 @@ pub(super) struct Executions {
     forwarded: BTreeMap<(NodeId, u64), BTreeSet<WriteId>>,
     /// The highest dot counter in any record so far. Only the coordinator of a write appends a higher one.
     counters: BTreeMap<(PartitionId, Actor), u64>,
+    known: KnownValues,
 }
 
 /// A tracked write that a node has received and may still execute.
@@ -36,6 +38,7 @@ struct OpenWrite {
 impl Executions {
     /// Must be called before `node` handles `input`. `write` is the write of a client's request.
     pub(super) fn on_input(&mut self, now: Time, node: NodeId, input: &Input, write: Option<WriteId>) {
+        self.known.on_input(node, input, write);
         let (key, timeout_ms, writes) = match input {
             Input::Command { command, .. } if is_tracked(&command.operation) => {
                 (&command.key, command.options.timeout_ms, BTreeSet::from_iter(write))
@@ -56,7 +59,7 @@ impl Executions {
     }
 
     /// Returns whether the effect appends a write that `node` coordinates.
-    pub(super) fn on_effect(&mut self, now: Time, node: NodeId, effect: &Effect, oracle: &mut Oracle) -> bool {
+    pub(super) fn on_effect(&mut self, node: NodeId, effect: &Effect, oracle: &mut Oracle) -> bool {
         if let Effect::Send { message, .. } = effect
             && let Some((request, key, _)) = handed_over(message)
         {
@@ -64,12 +67,16 @@ impl Executions {
             self.forwarded.entry((node, request)).or_default().extend(writes);
         }
         for key in proposed(effect).iter().flat_map(|register| register.pending.keys()) {
-            self.writes_of(node, key).into_iter().for_each(|write| oracle.record_execution(write, now));
+            for write in self.writes_of(node, key) {
+                oracle.record_execution(write, &self.known.of_proposer(node));
+            }
         }
         let Effect::Append { record, .. } = effect else { return false };
         let (Body::Object { key, dots, .. } | Body::Hint(HintBody { key, dots, .. })) = &record.body else {
             return false;
         };
+        let versions = record.body.versions();
+        self.known.add_versions(node, versions);
         let is_new = |dot: &Dot| {
             ![Actor::STRONG, Actor::GC_WATERMARK].contains(&dot.actor)
                 && self.counters.get(&(record.partition, dot.actor)) < Some(&dot.counter)
@@ -79,14 +86,16 @@ impl Executions {
             return false;
         };
         self.counters.insert((record.partition, dot.actor), dot.counter);
-        let versions = record.body.versions();
+        let known = self.known.of_coordinator(node);
         for put in versions.iter().filter_map(|version| write_of(&version.content.value)) {
-            if oracle.executed_at(put).is_none() {
-                oracle.record_execution(put, now);
+            if !oracle.was_executed(put) {
+                oracle.record_execution(put, &known);
             }
         }
         if versions.iter().all(|version| version.dot != dot || version.content.is_counter()) {
-            self.writes_of(node, key).into_iter().for_each(|delete| oracle.record_execution(delete, now));
+            for delete in self.writes_of(node, key) {
+                oracle.record_execution(delete, &known);
+            }
         }
         true
     }

@@ -9,6 +9,7 @@ mod copies;
 mod counters;
 mod executions;
 mod generator;
+mod known_values;
 mod outcomes;
 mod pages;
 mod quorums;

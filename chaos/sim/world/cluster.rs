@@ -312,7 +312,7 @@ impl World {
             let Some(driver) = self.nodes[node].driver_mut() else { return };
             driver.handle(now, input, &mut effects);
             for effect in effects.drain(..) {
-                if self.clients.observe_effect(self.cx.now(), id, &effect)
+                if self.clients.observe_effect(id, &effect)
                     && let Some(driver) = self.nodes[node].driver_mut()
                 {
                     driver.log().note_coordinated(&effect);

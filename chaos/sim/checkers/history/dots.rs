@@ -60,14 +60,14 @@ fn superseding_write(
 /// Returns whether a write that observed this value may have replaced or deleted it.
 ///
 /// A put whose dot is not in `seen` had no effect. An unacknowledged plain write may have replaced any value
-/// that was sent before its execution.
+/// that its coordinator had read.
 fn is_replaced(oracle: &Oracle, key: usize, lineage: &Lineage, seen: &DotSet, (id, dot): (WriteId, Dot)) -> bool {
     let may_have_happened = |by: &WriteId| {
         oracle.write(*by).status != WriteStatus::NotWritten && lineage.dots.get(by).is_none_or(|dot| covers(seen, *dot))
     };
     let mut others = lineage.superseded.iter().filter(|(by, _)| *by != id && may_have_happened(by));
-    let is_later = |by: WriteId| oracle.executed_at(by) >= Some(oracle.write(id).invoked);
-    let mut unknown = oracle.of_key(key).iter().filter(|by| oracle.write(**by).seen == Seen::Unknown && is_later(**by));
+    let mut unknown =
+        oracle.of_key(key).iter().filter(|by| oracle.write(**by).seen == Seen::Unknown && oracle.may_cover(**by, id));
     others.any(|(_, superseded)| covers(&superseded.live, dot)) || unknown.any(may_have_happened)
 }
 
@@ -122,13 +122,13 @@ mod tests {
     }
 
     #[test]
-    fn only_an_unacknowledged_plain_write_may_replace_any_value() {
+    fn only_an_unacknowledged_plain_write_may_replace_a_value_without_a_context() {
         let (mut oracle, lineage) = two(&[], &[]);
         let check = |oracle: &Oracle| check_dots(oracle, 0, &lineage, &set(&[WriteId(1)]), &dots(&[1, 2])).len();
         let plain = acknowledged(&mut oracle, 20, WriteKind::Delete, Seen::Unknown);
         assert_eq!(check(&oracle), 1, "an acknowledged write replaces only the values in its context");
         let open = oracle.begin(Write { seen: Seen::Unknown, ..oracle.write(plain).clone() });
-        oracle.record_execution(open, oracle.write(open).invoked);
+        oracle.record_execution(open, &set(&[WriteId(0)]));
         oracle.end(open, WriteStatus::Indeterminate, dunlin_model::base::Time(30));
         assert_eq!(check(&oracle), 0);
         oracle.end(open, WriteStatus::NotWritten, dunlin_model::base::Time(30));

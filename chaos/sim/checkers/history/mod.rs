@@ -14,7 +14,7 @@ pub use accurate_errors::check_accurate_errors;
 pub use dots::{Lineage, Superseded, check_dots, covers};
 pub use integrity::check_integrity;
 pub use listing::{ObservedPage, check_listing, is_in_range};
-pub use lost_updates::check_lost;
+pub use lost_updates::{check_lost, check_plain_contexts};
 pub use one_winner::check_one_winner;
 pub use read_your_writes::check_stale;
 pub use resurrection::{check_resurrected, check_resurrected_at_end};
