@@ -148,15 +148,19 @@ pub struct Blocked {
 }
 
 impl Blocked {
-    /// Describes the wait for the nodes with these names, which may repeat. Returns `None` if there are none.
+    /// Like [`Self::new`], but returns `None` if there are no names.
     pub fn by<'a>(names: impl IntoIterator<Item = &'a String>) -> Option<Self> {
+        Some(Self::new(names)).filter(|blocked| !blocked.nodes.is_empty())
+    }
+
+    /// Describes the wait for the nodes with these names, which may repeat.
+    pub fn new<'a>(names: impl IntoIterator<Item = &'a String>) -> Self {
         let nodes: Vec<String> = BTreeSet::from_iter(names).into_iter().cloned().collect();
         let first_step = match nodes.as_slice() {
-            [] => return None,
             [name] => format!("start {name} or, if it is permanently lost, run `dunlin cluster leave {name} --dead`"),
             _ => "start them or, for each that is permanently lost, run `dunlin cluster leave NODE --dead`".into(),
         };
-        Some(Self { nodes, remedy: format!("{first_step} and then `dunlin cluster apply --wait`") })
+        Self { nodes, remedy: format!("{first_step} and then `dunlin cluster apply --wait`") }
     }
 }
 

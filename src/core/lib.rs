@@ -5,7 +5,8 @@
 //! simulator, `dunlin-sim`.
 //!
 //! The data types are in `dunlin-model`, and the storage engine is `dunlin-store`. Each module here uses only the ones
-//! before it: [`membership`], [`replication`], [`control`], [`client`], [`large`], [`listing`], [`locks`], [`backup`], [`node`].
+//! before it: [`membership`], [`replication`], [`control`], [`client`], [`large`], [`listing`], [`locks`], [`backup`],
+//! [`schema`], [`node`].
 
 pub mod backup;
 pub mod client;
@@ -16,4 +17,5 @@ pub mod locks;
 pub mod membership;
 pub mod node;
 pub mod replication;
+pub mod schema;
 pub mod usage;

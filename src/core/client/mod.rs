@@ -2,9 +2,11 @@
 //!
 //! Those protocols are `async` functions over a [`NodeClient`]. The service and the simulator each implement it once.
 
+mod control;
 mod idempotency;
 mod long_poll;
 
+pub use control::{ControlClient, ControlStatus};
 pub use idempotency::{unless_recorded, write_claimed};
 pub use long_poll::LongPoll;
 

@@ -4,7 +4,7 @@ use super::cluster_time::ClusterTime;
 use super::layouts::{Confirmation, LayoutFreshness, LayoutReplicator, LiveLayouts};
 use super::owners::{OwnerTable, Owners};
 use super::runs::StoreCheck;
-use crate::replication::{Options, Overlap, Sloppiness};
+use crate::replication::{LayoutTracker, Options, Overlap, Sloppiness};
 use dunlin_model::base::{Key, NodeId, majority};
 use dunlin_model::policy::{Namespaces, Policies, parse_namespaces};
 use dunlin_model::ring::{History, Layout, LayoutNode, PartitionId};
@@ -140,6 +140,19 @@ impl View {
     /// Returns the nodes that a layout change waits for and that are not up, once for each live version that has them.
     pub fn down_members(&self) -> impl Iterator<Item = &LayoutNode> {
         self.layouts.active_nodes().filter(|node| !self.is_up(node.id))
+    }
+
+    /// Returns the names of the unreachable nodes that the layout change in progress waits for. They may repeat.
+    pub fn blocking_nodes(&self, trackers: &BTreeMap<NodeId, LayoutTracker>) -> Vec<String> {
+        // A starting node treats all its peers as down.
+        let has_started =
+            self.store_check == StoreCheck::Confirmed && self.layouts.freshness == LayoutFreshness::Current;
+        if self.layouts.versions.len() == 1 || !has_started {
+            return Vec::new();
+        }
+        let version = self.layouts.newest().version;
+        let is_awaited = |id| trackers.get(&id).is_none_or(|tracker| tracker.sync_acknowledged < version);
+        self.down_members().filter(|node| is_awaited(node.id)).map(|node| node.name.clone()).collect()
     }
 
     /// Returns whether this node knows that it was removed from the cluster (removal rule).

@@ -6,7 +6,7 @@ use dunlin_model::ring::{KeySchema, Layout};
 use serde_json::Value;
 
 /// A request to change the schema of a prefix. A setting that is `None` keeps its value.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Switch {
     /// The prefix of the namespace.
     pub prefix: KeyPrefix,
@@ -42,7 +42,7 @@ impl Switch {
     }
 
     /// Returns the name of the namespace's policy entry with its change, if there is one.
-    pub(crate) fn policy_edit(&self) -> Option<(String, PolicyEdit)> {
+    pub fn policy_edit(&self) -> Option<(String, PolicyEdit)> {
         Some((namespace_entry_name(&self.prefix), self.settings.clone()?))
     }
 

@@ -3,7 +3,7 @@
 use super::node_settings::NodeSettings;
 use super::settings::{ClusterSettings, ComparedNode, SettingConflict, check_secret, differences};
 use dunlin_api::{Blocked, SettingDifference};
-use dunlin_core::control::{LayoutFreshness, StoreCheck, View};
+use dunlin_core::control::View;
 use dunlin_core::membership::MemberTable;
 use dunlin_core::replication::LayoutTracker;
 use dunlin_host::process::error::ServeError;
@@ -74,16 +74,7 @@ impl ClusterSnapshot {
 
     /// Returns the nodes that are down and keep a layout change in progress from finishing.
     pub fn layout_blocked(&self) -> Option<Blocked> {
-        let layouts = &self.view.layouts;
-        // A starting node treats all its peers as down.
-        let has_started =
-            self.view.store_check == StoreCheck::Confirmed && layouts.freshness == LayoutFreshness::Current;
-        if layouts.versions.len() == 1 || !has_started {
-            return None;
-        }
-        let version = layouts.newest().version;
-        let is_awaited = |id| self.trackers.get(&id).is_none_or(|tracker| tracker.sync_acknowledged < version);
-        Blocked::by(self.view.down_members().filter(|node| is_awaited(node.id)).map(|node| &node.name))
+        Blocked::by(&self.view.blocking_nodes(&self.trackers))
     }
 
     /// Returns the settings of a node, if they are known.

@@ -28,8 +28,6 @@ struct Prefixes {
     strong: Vec<KeyPrefix>,
     /// The prefixes that serve strong requests (switch rule).
     usable: Vec<KeyPrefix>,
-    /// Whether a forced recovery is in progress. Each partition serves requests as soon as it has recovered.
-    is_recovering: bool,
     /// Whether the node has lost its layouts, and has not received the current ones yet.
     is_outdated: bool,
     /// The partition keys of the newest layout.
@@ -63,14 +61,11 @@ impl ConsistencyMap {
 
     /// Adopts the prefixes of `layouts`.
     pub fn update(&self, layouts: &LiveLayouts) {
-        let oldest = layouts.oldest();
         let newest = layouts.newest();
-        let is_recovering = oldest.strong_generation() != newest.strong_generation();
         let usable = layouts.usable_strong_prefixes().to_vec();
         self.prefixes.store(Arc::new(Prefixes {
             strong: newest.strong.prefixes.clone(),
             usable,
-            is_recovering,
             is_outdated: layouts.freshness == LayoutFreshness::Unknown,
             partition_keys: newest.partition_keys.clone(),
             partitioning: newest.partitioning,
@@ -170,12 +165,6 @@ impl ConsistencyMap {
     /// Returns the prefixes that were made strong.
     pub fn strong_prefixes(&self) -> Vec<KeyPrefix> {
         self.prefixes.load().strong.clone()
-    }
-
-    /// Returns whether `key` serves strong requests, and no recovery is in progress.
-    pub fn is_usable(&self, key: &[u8]) -> bool {
-        let prefixes = self.prefixes.load();
-        covers(&prefixes.usable, key) && !prefixes.is_recovering
     }
 
     /// Returns whether `key` is strong, but does not serve strong requests yet.

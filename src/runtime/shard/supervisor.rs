@@ -70,8 +70,9 @@ impl NodeSupervisor {
 
     /// Passes the view in a new snapshot to the request handlers, and its names and addresses to the transport.
     pub(super) fn on_snapshot(&mut self, context: &ShardContext, snapshot: &Arc<ClusterSnapshot>) {
-        context.view.store(Arc::clone(&snapshot.view));
+        // A change of a schema responds once the view has it, so the map must have it by then.
         context.consistency.update(&snapshot.view.layouts);
+        context.view.store(Arc::clone(&snapshot.view));
         let previous = self.status_builder.replace_snapshot(Arc::clone(snapshot));
         // The transport also dials the nodes of the layout that have been down since this process started.
         let layouts = &previous.view.layouts;

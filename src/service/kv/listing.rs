@@ -138,7 +138,7 @@ impl Listing {
         let permit = self.node.begin_page(self.pager.query(), self.timeout).await?;
         let rules = Arc::clone(&self.node.authenticator.rules());
         let context = PageContext::new(&self.node.client, &permit, self.node.secrets.signing(), &rules.namespaces);
-        self.pager.next_page(&context, limit).await.map_err(|error| self.node.error_of(error))
+        self.pager.next_page(&context, limit).await.map_err(|error| listing_error(error, self.node.client.core()))
     }
 
     /// Like [`Self::next_page`], for [`Pager::count`].
@@ -146,7 +146,7 @@ impl Listing {
         let permit = self.node.begin_page(self.pager.query(), self.timeout).await?;
         let rules = Arc::clone(&self.node.authenticator.rules());
         let context = PageContext::new(&self.node.client, &permit, self.node.secrets.signing(), &rules.namespaces);
-        self.pager.count(&context, limit).await.map_err(|error| self.node.error_of(error))
+        self.pager.count(&context, limit).await.map_err(|error| listing_error(error, self.node.client.core()))
     }
 
     /// Like [`Self::next_page`], for a response that has already started and therefore cannot ask its client to retry.
@@ -252,15 +252,15 @@ impl ListingNode {
             has_pattern: query.filter.as_deref().is_some_and(Filter::has_pattern),
         })
     }
+}
 
-    fn error_of(&self, error: ListingError) -> ServiceError {
-        match error {
-            ListingError::Failed(failure) => failed(failure, self.client.core(), None),
-            ListingError::InvalidPattern(error) => ServiceError::InvalidPattern(error),
-            ListingError::FilterTimeout => ServiceError::FilterTimeout,
-            ListingError::ShuttingDown => ServiceError::ShuttingDown,
-            ListingError::UnexpectedOutcome => ServiceError::UnexpectedOutcome { in_doubt: false },
-        }
+pub(crate) fn listing_error(error: ListingError, core: &CoreHandle) -> ServiceError {
+    match error {
+        ListingError::Failed(failure) => failed(failure, core, None),
+        ListingError::InvalidPattern(error) => ServiceError::InvalidPattern(error),
+        ListingError::FilterTimeout => ServiceError::FilterTimeout,
+        ListingError::ShuttingDown => ServiceError::ShuttingDown,
+        ListingError::UnexpectedOutcome => ServiceError::UnexpectedOutcome { in_doubt: false },
     }
 }
 

@@ -43,6 +43,7 @@ pub use error::ServiceError;
 pub use history::{HistoryRequest, read_history};
 pub use idempotency::check_idempotent;
 pub use key_value::KeyValueService;
+pub(crate) use listing::listing_error;
 pub use listing::{Listing, Plan};
 pub use preconditions::{EntityTags, Preconditions};
 pub use prepared_put::PreparedPut;

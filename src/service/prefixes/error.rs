@@ -1,8 +1,9 @@
 //! Errors of the administration of strong keys, counters and partition keys.
 
-use crate::kv::ServiceError;
+use crate::kv::{KeyValueService, ServiceError, listing_error};
 use crate::layouts::error::LayoutServiceError;
 use dunlin_api::Blocked;
+use dunlin_core::schema::SchemaError;
 use dunlin_model::base::{KeyPrefix, shortened_key};
 use dunlin_model::policy::PolicyError;
 use dunlin_model::ring::{CounterKeysError, LayoutError, PartitionRuleError};
@@ -60,7 +61,26 @@ pub enum PrefixAdminError {
     Layout(#[from] LayoutServiceError),
     /// The keys of the prefix could not be listed.
     #[error(transparent)]
-    Listing(#[from] ServiceError),
+    Listing(ServiceError),
+}
+
+impl PrefixAdminError {
+    pub(super) fn of(error: SchemaError<Self>, service: &KeyValueService) -> Self {
+        match error {
+            SchemaError::NotEmpty(key) => Self::NotEmpty(key),
+            SchemaError::RequestedInside(prefix) => Self::RequestedInside(prefix),
+            SchemaError::Policy(error) => error.into(),
+            SchemaError::Invalid(error) => error.into(),
+            SchemaError::NodesDown(nodes) => Self::NodesDown(Blocked::new(&nodes)),
+            SchemaError::ChangeInProgress => Self::ChangeInProgress,
+            SchemaError::Blocked(nodes) => LayoutServiceError::Blocked(Blocked::new(&nodes)).into(),
+            SchemaError::Unfinished(nodes) => LayoutServiceError::Unfinished(Blocked::new(&nodes)).into(),
+            SchemaError::Incomplete => Self::Incomplete,
+            SchemaError::Apply(error) => LayoutServiceError::Apply(error).into(),
+            SchemaError::Listing(error) => Self::Listing(listing_error(error, service.core())),
+            SchemaError::Control(error) => error,
+        }
+    }
 }
 
 impl From<LayoutError> for PrefixAdminError {

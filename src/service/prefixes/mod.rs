@@ -1,12 +1,10 @@
 //! Administration of the prefixes in the layout: strong consistency, counters, partition keys, and forced recovery.
 //!
-//! Each proposes layouts that move no data, and waits until the last one is the only live version.
+//! The protocol is in [`dunlin_core::schema`].
 
 mod admin;
 mod error;
-mod group;
-mod switch;
 
 pub use admin::PrefixAdmin;
+pub use dunlin_core::schema::Switch;
 pub use error::PrefixAdminError;
-pub use switch::Switch;

@@ -19,7 +19,7 @@ const LAYERS: &[&[&str]] = &[
     &["src/core/control"],
     &["src/core/client"],
     &["src/core/large", "src/core/listing", "src/core/locks", "src/core/backup"],
-    &["src/core/node", "src/core/usage"],
+    &["src/core/node", "src/core/schema", "src/core/usage"],
     &["src/host"],
     &["src/runtime", "src/migrate"],
     &["src/service"],

@@ -71,6 +71,12 @@ impl LiveLayouts {
         if is_recovering && !self.is_settled() { &[] } else { &self.newest().strong.prefixes }
     }
 
+    /// Returns whether the keys with `prefix` serve strong requests, and no forced recovery is in progress.
+    pub(crate) fn is_usable(&self, prefix: &[u8]) -> bool {
+        let is_recovering = self.oldest().strong_generation() != self.newest().strong_generation();
+        self.newest().is_strong(prefix) && !self.is_switching(prefix) && !is_recovering
+    }
+
     /// Returns whether the keys with `prefix` are strong, but do not serve strong requests yet (switch rule).
     pub(crate) fn is_switching(&self, prefix: &[u8]) -> bool {
         let is_usable = self.usable_strong_prefixes().iter().any(|usable| prefix.starts_with(usable.as_bytes()));
