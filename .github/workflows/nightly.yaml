@@ -98,6 +98,8 @@ jobs:
             run: cargo run --locked --profile sim -p chaos --no-default-features -- sim --takeover --seeds "$SEED..$((SEED + 10000))" --jobs "$(nproc)" --keep-going
           - name: ranges
             run: cargo run --locked --profile sim -p chaos --no-default-features -- sim --ranges --seeds "$SEED..$((SEED + 10000))" --jobs "$(nproc)" --keep-going
+          - name: schemas
+            run: cargo run --locked --profile sim -p chaos --no-default-features -- sim --schemas --seeds "$SEED..$((SEED + 5000))" --jobs "$(nproc)" --keep-going
           - name: restore-points
             run: cargo run --locked --profile sim -p chaos --no-default-features -- sim --restore-points --seeds "$SEED..$((SEED + 5000))" --jobs "$(nproc)" --keep-going
           - name: scaling

@@ -53,7 +53,7 @@ pub use run::{
     ChurnReport, ClockSize, Cost, CounterSizes, NodeFault, Report, RestartReport, ScalingOptions, ScalingReport,
     Shrunk, Slowness, actor_churn, conversion, counter_sizes, failover, history, memory_restarts, missing_coverage,
     partition_key_costs, partitioned_updates, patches, policy_durability, quota_overshoot, racing_restarts,
-    racing_slow_nodes, ranges, restore_points, run, run_reduced, scaling, shrink, slow_cluster, takeover,
-    watched_restarts,
+    racing_slow_nodes, ranges, restore_points, run, run_reduced, scaling, schema_changes, shrink, slow_cluster,
+    takeover, watched_restarts,
 };
 pub use scenario::{Scenario, ScenarioError, example_steps};

@@ -4,7 +4,7 @@ use clap::Args;
 use dunlin_model::base::Random;
 use dunlin_sim::{
     Counters, DunlinMachine, Part, Reduction, Report, Scenario, Shrunk, Verbosity, history, missing_coverage, ranges,
-    restore_points, run_reduced, shrink, takeover,
+    restore_points, run_reduced, schema_changes, shrink, takeover,
 };
 use dunlin_store::Durability;
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,6 +63,9 @@ pub(crate) struct SimCommand {
     /// Follow the history of a namespace beside writers, and compare it with their outcomes
     #[arg(long, conflicts_with_all = ["scenario", "takeover", "ranges", "restore_points"], conflicts_with_all = REDUCING_OPTIONS, conflicts_with_all = RANDOM_RUN_OPTIONS)]
     history: bool,
+    /// Change the schema of a table beside writes, crashes and other changes
+    #[arg(long, conflicts_with_all = ["scenario", "takeover", "ranges", "restore_points", "history"], conflicts_with_all = REDUCING_OPTIONS, conflicts_with_all = RANDOM_RUN_OPTIONS)]
+    schemas: bool,
     /// Search for a smaller run that violates the same property, and print its replay command
     #[arg(long, requires = "seed", conflicts_with = "verbose")]
     shrink: bool,
@@ -201,7 +204,7 @@ impl SimCommand {
             || self.chunked
             || self.counters
             || self.scenario.is_some();
-        let is_specialized = self.takeover || self.ranges || self.restore_points || self.history;
+        let is_specialized = self.takeover || self.ranges || self.restore_points || self.history || self.schemas;
         !selects && !is_specialized && self.reduction() == Reduction::default()
     }
 
@@ -221,6 +224,7 @@ impl SimCommand {
             None if self.ranges => ranges(seed, verbosity),
             None if self.restore_points => restore_points(seed, verbosity),
             None if self.history => history(seed, verbosity),
+            None if self.schemas => schema_changes(seed, verbosity),
             None if self.takeover => takeover(seed, verbosity),
             None => run_reduced(seed, &self.reduction(), &DunlinMachine::build, verbosity),
         }

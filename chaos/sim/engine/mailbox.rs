@@ -7,16 +7,16 @@ use std::task::{Poll, Waker};
 
 /// The requests of a future, and their outcomes. A request is identified by its number. Clones share the state.
 #[derive(Clone)]
-pub(crate) struct Mailbox<R>(Arc<Mutex<Contents<R>>>);
+pub(crate) struct Mailbox<R, O = Outcome>(Arc<Mutex<Contents<R, O>>>);
 
-struct Contents<R> {
+struct Contents<R, O> {
     last_number: u64,
     unsent: Vec<(u64, R)>,
-    outcomes: BTreeMap<u64, Outcome>,
+    outcomes: BTreeMap<u64, O>,
     wakers: BTreeMap<u64, Waker>,
 }
 
-impl<R> Default for Mailbox<R> {
+impl<R, O> Default for Mailbox<R, O> {
     fn default() -> Self {
         let contents =
             Contents { last_number: 0, unsent: Vec::new(), outcomes: BTreeMap::new(), wakers: BTreeMap::new() };
@@ -24,8 +24,8 @@ impl<R> Default for Mailbox<R> {
     }
 }
 
-impl<R> Mailbox<R> {
-    fn lock(&self) -> MutexGuard<'_, Contents<R>> {
+impl<R, O> Mailbox<R, O> {
+    fn lock(&self) -> MutexGuard<'_, Contents<R, O>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -33,14 +33,14 @@ impl<R> Mailbox<R> {
         std::mem::take(&mut self.lock().unsent)
     }
 
-    pub(crate) fn deliver(&self, number: u64, outcome: Outcome) {
+    pub(crate) fn deliver(&self, number: u64, outcome: O) {
         self.lock().outcomes.insert(number, outcome);
         let waker = self.lock().wakers.remove(&number);
         waker.into_iter().for_each(Waker::wake);
     }
 
     /// Adds a request, and waits for its outcome.
-    pub(crate) async fn call(&self, request: R) -> Outcome {
+    pub(crate) async fn call(&self, request: R) -> O {
         let number = {
             let mut contents = self.lock();
             contents.last_number += 1;

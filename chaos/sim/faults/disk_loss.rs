@@ -101,7 +101,8 @@ pub(super) fn may_lose_votes(world: &World, target: usize) -> bool {
         |node: &SimNode| if node.death().is_some() { is_member(node) } else { node.storage.was_corrupted() };
     let is_failing = |node: &SimNode| node.driver().is_some_and(|driver| driver.job_failed_at().is_some());
     let others = nodes.iter().filter(|node| node.index() != target && (is_at_risk(node) || is_failing(node))).count();
-    config.strong.is_none() || others == 0 || 2 * (others + 1) < config.replicas
+    let has_strong_keys = config.strong.is_some() || nodes.newest_layout().has_had_strong_keys();
+    !has_strong_keys || others == 0 || 2 * (others + 1) < config.replicas
 }
 
 /// Restores every node from its own last backup.

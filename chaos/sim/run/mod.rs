@@ -30,7 +30,7 @@ pub use history::history;
 pub use memory_restarts::{RestartReport, memory_restarts};
 pub use policies::policy_durability;
 pub use quotas::quota_overshoot;
-pub use ranges::{conversion, partition_key_costs, patches, ranges};
+pub use ranges::{conversion, partition_key_costs, patches, ranges, schema_changes};
 pub use report::Report;
 pub use restore_points::restore_points;
 pub use scaling::{Cost, ScalingOptions, ScalingReport, scaling};

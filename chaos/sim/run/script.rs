@@ -37,18 +37,30 @@ pub(super) fn wait_for(
     None
 }
 
-/// Returns the result of `script`, or `None` if the run has failed. An error of the script fails the run.
-pub(super) fn run_script<T: 'static>(
+/// The result of a script, once it has ended.
+pub(super) type Pending<T> = Rc<RefCell<Option<T>>>;
+
+/// Starts `script` beside the others.
+pub(super) fn spawn<T: 'static>(
     simulation: &mut Simulation,
-    step: &str,
-    script: impl AsyncFnOnce(ClusterIo) -> Result<T, JobError> + 'static,
-) -> Option<T> {
+    script: impl AsyncFnOnce(ClusterIo) -> T + 'static,
+) -> Pending<T> {
     let result = Rc::new(RefCell::new(None));
     let sender = Rc::clone(&result);
     let world = &mut simulation.world;
     world.clients.start_script(&mut world.cx, &world.nodes, |cluster| {
         script(cluster).map(move |outcome| *sender.borrow_mut() = Some(outcome)).boxed_local()
     });
+    result
+}
+
+/// Returns the result of `script`, or `None` if the run has failed. An error of the script fails the run.
+pub(super) fn run_script<T: 'static>(
+    simulation: &mut Simulation,
+    step: &str,
+    script: impl AsyncFnOnce(ClusterIo) -> Result<T, JobError> + 'static,
+) -> Option<T> {
+    let result = spawn(simulation, script);
     wait_for(simulation, step, Duration::from_millis(10), |_| result.borrow().is_some())?;
     let cx = &mut simulation.world.cx;
     match result.take()? {

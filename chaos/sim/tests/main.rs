@@ -17,6 +17,7 @@ mod ranges;
 mod restore_points;
 mod scaling;
 mod scenarios;
+mod schemas;
 mod simulation;
 mod sweep;
 mod takeover;

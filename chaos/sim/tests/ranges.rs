@@ -17,9 +17,7 @@ fn listings_agree_with_a_sorted_map() {
     let mut features = vec!["end", "reverse", "folders", "count", "comparison", "order_by"];
     if sweep::is_exhaustive() {
         features.extend(["siblings", "snapshot", "transaction"]);
-        for event in ["switch completed", "switch cancelled", "listed with a stale replica"] {
-            expect(event);
-        }
+        expect("listed with a stale replica");
     }
     for feature in features {
         expect(&format!("{feature}, exact"));

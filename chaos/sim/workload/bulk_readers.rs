@@ -1,6 +1,8 @@
 //! Starts listings and backups, and connects their calls to the simulated nodes.
 
-use super::bulk::{Call, ClusterIo, Guarantee, JobError, Observation, back_up, list_all, list_in_transaction};
+use super::bulk::{
+    Call, ClusterIo, Guarantee, JobError, Observation, Proposal, back_up, list_all, list_in_transaction,
+};
 use super::quorums::{draw_options, size, zone_of};
 use super::strong_keys::{STRONG_PREFIX, value_in};
 use crate::checkers::{ObservedTransaction, check_available, is_in_range};
@@ -8,6 +10,7 @@ use crate::config::{EVENTUAL_GROUP, RunConfig, STRONG_GROUP, strong_key};
 use crate::engine::{Context, Event, Phase};
 use crate::node::{Nodes, SimNode};
 use bytes::Bytes;
+use dunlin_core::control::{ApplyError, ControlInput};
 use dunlin_core::listing::ListingMode;
 use dunlin_core::node::Input;
 use dunlin_core::replication::{ClientRequest, Failure, Options, Outcome, Overlap, Sloppiness};
@@ -23,6 +26,9 @@ use std::time::Duration;
 /// The id of a request is this plus the number of its call. The ids lie between those of the writers and those of the
 /// chunked workload.
 const FIRST_REQUEST: u64 = 1 << 32;
+
+/// The counter of the layouts that jobs have proposed.
+pub(crate) const PROPOSALS: &str = "schema: layout proposed";
 
 /// The probabilities that a job starts beside a request for a strong key.
 const BACKUPS: f64 = 0.04;
@@ -228,6 +234,21 @@ impl BulkReaders {
         observations.extend(self.cluster.take_pages());
         cx.counters().merge(&self.cluster.take_counters());
         observations
+    }
+
+    /// Passes the layouts that jobs have proposed to their nodes.
+    pub(crate) fn send_proposals(&self, cx: &mut Context, nodes: &Nodes) {
+        for (call, Proposal { process, expected, layout }) in self.cluster.proposals().take_unsent() {
+            if self.cluster.is_running(process) {
+                cx.count(PROPOSALS);
+                nodes[process.0]
+                    .send_control(cx, ControlInput::Apply { request: FIRST_REQUEST + call, expected, layout });
+            }
+        }
+    }
+
+    pub(crate) fn end_proposal(&mut self, call: u64, result: Result<(), ApplyError>) {
+        self.cluster.proposals().deliver(call, result);
     }
 
     /// Returns the new requests to running processes, and schedules the end of all other new calls.

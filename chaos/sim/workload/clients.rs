@@ -19,7 +19,7 @@ use crate::config::{RunConfig, strong_key};
 use crate::engine::{Context, Event, Phase, ProcessEvent};
 use crate::node::{Nodes, SimNode};
 use crate::oracle::{Oracle, WriteId};
-use dunlin_core::control::View;
+use dunlin_core::control::{ApplyError, View};
 use dunlin_core::node::{Effect, Input, WatchEvent};
 use dunlin_core::replication::{Command, Outcome, Quorum};
 use dunlin_model::base::{Key, NodeId, Random, Time};
@@ -183,6 +183,14 @@ impl Clients {
         self.run_bulk_readers(cx, nodes);
     }
 
+    /// Continues the job that has proposed a layout with this `request`, unless an operator has.
+    pub(crate) fn on_applied(&mut self, cx: &mut Context, nodes: &Nodes, request: u64, result: Result<(), ApplyError>) {
+        if let Some(call) = BulkReaders::call_of(request) {
+            self.bulk.end_proposal(call, result);
+            self.run_bulk_readers(cx, nodes);
+        }
+    }
+
     /// Checks the listings and backups that have ended, and sends the requests of the others.
     fn run_bulk_readers(&mut self, cx: &mut Context, nodes: &Nodes) {
         for observation in self.bulk.poll(cx, nodes, &self.avoided) {
@@ -194,6 +202,7 @@ impl Clients {
                 }
             }
         }
+        self.bulk.send_proposals(cx, nodes);
         for request in self.bulk.take_requests(cx) {
             self.send(cx, &nodes[request.node], request.id, request.timeout_ms, request.input);
         }

@@ -19,7 +19,8 @@ mod strong_keys;
 mod surviving;
 mod table;
 
-pub(crate) use bulk::{Call, ClusterIo, JobError, NodeIo, Source, Values, list_all, with_retries};
+pub(crate) use bulk::{Call, ClusterIo, JobError, NodeIo, ProcessId, Source, Values, list_all, with_retries};
+pub(crate) use bulk_readers::PROPOSALS;
 pub(crate) use clients::{Clients, PROBE_PREFIX, RESPONSE_MARGIN};
 pub(crate) use generator::{ClientRequest, Workload};
 pub(crate) use services::SimKeys;

@@ -537,6 +537,7 @@ impl World {
                     cx.count("layout: change applied during a partition");
                 }
                 count_change(cx, node, &result);
+                self.clients.on_applied(cx, nodes, request, result);
             }
             ControlEffect::TransfersSet { .. } => cx.count("layout: transfer mode durable"),
             ControlEffect::LayoutEvent(event) => self.layout_event(node, event),

@@ -1,10 +1,10 @@
 //! Makes a table strong while it has keys, and while clients read and patch it (adoption rule).
 
 use super::patches::{append, check, create};
+use super::schema_requests::{Step, repeat, send};
 use super::stages::config;
-use super::switch::change_layout;
 use crate::checkers::{Property, Violation};
-use crate::config::RunConfig;
+use crate::config::{RunConfig, pick};
 use crate::engine::{Counters, Verbosity};
 use crate::machine::DunlinMachine;
 use crate::run::script::{run_script, wait_for};
@@ -13,9 +13,9 @@ use crate::workload::{ClusterIo, NodeIo, TABLE_PREFIX};
 use bytes::Bytes;
 use dunlin_core::listing::ListingError;
 use dunlin_core::replication::{KeyView, Options, Outcome, Quorum};
+use dunlin_core::schema::Switch;
 use dunlin_model::base::{Key, KeyPrefix, Random, WallTime};
 use dunlin_model::policy::Namespace;
-use dunlin_model::ring::{KeySchema, Layout, SchemaChange};
 use futures_util::FutureExt;
 use futures_util::future::{join, join_all};
 use std::cell::{Cell, RefCell};
@@ -101,7 +101,9 @@ fn run_stages(simulation: &mut Simulation) -> Option<()> {
     })?;
     let is_converted = Rc::new(Cell::new(false));
     let observed = start_clients(simulation, patched.clone(), Rc::clone(&is_converted));
-    convert(simulation)?;
+    let crashes = [None, Some(Step::CatchingUp), Some(Step::Freezing), Some(Step::Frozen)];
+    let crash = pick(simulation.world.cx.random(), &crashes).filter(|_| has_faults);
+    convert(simulation, crash)?;
     is_converted.set(true);
     wait_for(simulation, "patching", CHECK_INTERVAL, |_| observed.borrow().is_some())?;
     let (outcomes, failed_reads) = observed.take()?;
@@ -150,15 +152,10 @@ fn start_clients(simulation: &mut Simulation, key: Key, is_converted: Rc<Cell<bo
     observed
 }
 
-/// Proposes the layouts of `dunlin namespace set --consistency strong`.
-fn convert(simulation: &mut Simulation) -> Option<()> {
-    let is_strong = |layout: &Layout| layout.is_strong(TABLE_PREFIX.as_bytes());
-    let schema = KeySchema { is_strong: true, ..KeySchema::default() };
-    let begin = |layout: &Layout| SchemaChange::begin(layout, KeyPrefix::new(TABLE_PREFIX), schema, "{}".into());
-    let is_pending = |layout: &Layout| SchemaChange::is_pending(layout);
-    change_layout(simulation, is_pending, |layout| begin(layout).map(SchemaChange::catching_up))?;
-    change_layout(simulation, SchemaChange::is_freezing, SchemaChange::freeze)?;
-    change_layout(simulation, is_strong, |layout| SchemaChange::apply(layout, 0))
+/// Makes the table strong. Only the first attempt has the `crash`.
+fn convert(simulation: &mut Simulation, mut crash: Option<Step>) -> Option<()> {
+    let requests = [vec![Switch { prefix: KeyPrefix::new(TABLE_PREFIX), is_strong: Some(true), ..Switch::default() }]];
+    repeat(simulation, |simulation, _| Some(send(simulation, &requests, crash.take(), |_, _| {})? == [Some(Ok(()))]))
 }
 
 async fn shown(node: Result<NodeIo, ListingError>, key: &Key) -> Result<BTreeSet<Bytes>, ListingError> {

@@ -3,6 +3,7 @@
 mod conversion;
 mod locality;
 mod patches;
+mod schema_requests;
 mod stages;
 mod stock;
 mod switch;
@@ -12,3 +13,4 @@ pub use locality::partition_key_costs;
 pub use patches::patches;
 pub(super) use stages::config;
 pub use stages::ranges;
+pub use switch::schema_changes;

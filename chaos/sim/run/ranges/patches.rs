@@ -1,7 +1,8 @@
 //! Clients that append unique numbers to a JSON array, which shows every lost or repeated patch.
 
-use super::stages::{config, create_namespace};
+use super::stages::config;
 use super::stock::{check_sale, sell};
+use super::switch::create_namespace;
 use crate::checkers::{Property, Violation};
 use crate::config::RunConfig;
 use crate::engine::{Counters, Verbosity};

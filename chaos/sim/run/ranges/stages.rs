@@ -1,7 +1,7 @@
 //! Compares listings with a sorted map: under faults, in a converged cluster, beside constant writes, and with a stale
 //! replica.
 
-use super::switch::change_schema;
+use super::switch::create_namespace;
 use crate::config::{Fault, NetworkFaults, RunConfig, pick};
 use crate::engine::Verbosity;
 use crate::machine::DunlinMachine;
@@ -13,7 +13,6 @@ use crate::workload::{
 };
 use dunlin_core::replication::{Options, Sloppiness};
 use dunlin_model::base::Random;
-use dunlin_model::ring::KeySchema;
 use futures_util::future::join;
 use std::cell::Cell;
 use std::time::Duration;
@@ -96,21 +95,6 @@ fn run_stages(simulation: &mut Simulation) -> Option<()> {
     run_stage(simulation, &table, "with sloppy quorums", async |cluster, table| {
         list(cluster, table, Options { sloppiness: Sloppiness::Sloppy, ..Options::default() }).await
     })
-}
-
-/// Takes the table through up to three schemas, each of which leaves deleted keys behind.
-pub(super) fn create_namespace(simulation: &mut Simulation) -> Option<()> {
-    let mut current = KeySchema::default();
-    for _ in 0..pick(simulation.world.cx.random(), &[1, 1, 2, 3]) {
-        let random = simulation.world.cx.random();
-        let partition_segments = pick(random, &[None, Some(1), Some(1)]);
-        let next = KeySchema { is_strong: random.chance(0.5), is_counter: false, partition_segments };
-        if next != current {
-            change_schema(simulation, next)?;
-            current = next;
-        }
-    }
-    Some(())
 }
 
 fn run_stage(

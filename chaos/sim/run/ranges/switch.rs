@@ -1,149 +1,229 @@
-//! Changes the schema of the table with the layouts that `dunlin namespace set` proposes.
+//! Changes the schema of the table beside writes, crashes and other changes (freeze rule).
 
+use super::schema_requests::{Response, Step, repeat, send};
+use super::stages::config;
 use crate::checkers::Property;
-use crate::run::script::{run_script, wait_for};
-use crate::run::simulation::{CHECK_INTERVAL, Simulation};
+use crate::config::{Fault, RunConfig, pick};
+use crate::engine::Verbosity;
+use crate::machine::DunlinMachine;
+use crate::run::report::Report;
+use crate::run::script::{Pending, run_script, spawn, wait_for};
+use crate::run::simulation::{CHECK_INTERVAL, STARTUP_TIME, Simulation};
 use crate::workload::{ClusterIo, FIRST_GROUP, NodeIo, TABLE_PREFIX, draw_key, overwrite};
 use crate::world::MAX_REPLAY_DELAY;
+use dunlin_core::control::ApplyError;
 use dunlin_core::listing::{ListDetail, ListingError, ListingMode, Pager};
 use dunlin_core::replication::{Options, Quorum};
-use dunlin_model::base::{Key, KeyPrefix, NodeId, WallTime};
+use dunlin_core::schema::{SchemaError, Switch};
+use dunlin_model::base::{Key, KeyPrefix, Random};
 use dunlin_model::causal::DotSet;
-use dunlin_model::policy::{Policies, PolicyEntries};
-use dunlin_model::ring::{KeySchema, Layout, LayoutError, SchemaChange};
+use dunlin_model::policy::{PolicyEdit, namespace_entry_name};
+use dunlin_model::ring::{KeySchema, Layout};
 use dunlin_store::KeyQuery;
 use serde_json::json;
 use std::sync::Arc;
 
-/// The number of keys that are written and deleted before the switch.
+/// The number of keys that are written and deleted before the change.
 const LEFTOVERS: usize = 6;
 
-/// The operator gives up after this many cancelled switches. Only the first attempt has a racing write.
-const MAX_ATTEMPTS: usize = 10;
+/// The steps at which the node of a request may crash.
+const CRASHES: [Option<Step>; 5] =
+    [None, Some(Step::Proposing), Some(Step::Freezing), Some(Step::Frozen), Some(Step::Ending)];
 
-/// About as high as the floor that a node derives from its clock.
-const REVISION_FLOOR: u64 = 1 << 50;
+/// A put beside a change: the name of its key, and its result.
+type RacingPut = (String, Pending<Result<(), ListingError>>);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Outcome {
-    Applied,
-    Cancelled,
+/// Runs one seed that takes the table through several schemas. Unlike in the other runs of a table, any fault can occur.
+pub fn schema_changes(seed: u64, verbosity: Verbosity) -> Report {
+    let mut random = Random::from_seed(seed);
+    let faults = Fault::ALL.into_iter().filter(|_| random.chance(0.3)).collect();
+    let config = RunConfig { faults, watchers: 0, ..config(&mut random) };
+    let mut simulation = Simulation::new(config, random, &DunlinMachine::build, verbosity);
+    simulation.start_nodes();
+    simulation.run_for(STARTUP_TIME);
+    simulation.start_activity();
+    if change_schemas(&mut simulation, 3, &CRASHES).is_some() {
+        simulation.run_liveness_phase();
+    }
+    simulation.into_report(seed, format!("--schemas --seed {seed}"))
 }
 
-/// Gives `schema` to a prefix that has had keys. Checks that this hides no acknowledged write, and that the other settings
-/// of the request take effect with it (freeze rule).
-pub(super) fn change_schema(simulation: &mut Simulation, schema: KeySchema) -> Option<()> {
+/// Takes the table through up to three schemas, each of which leaves deleted keys behind.
+pub(super) fn create_namespace(simulation: &mut Simulation) -> Option<()> {
+    let changes = pick(simulation.world.cx.random(), &[1, 1, 2, 3]);
+    change_schemas(simulation, changes, &[None])
+}
+
+fn change_schemas(simulation: &mut Simulation, changes: usize, crashes: &[Option<Step>]) -> Option<()> {
+    let mut current = KeySchema::default();
+    for _ in 0..changes {
+        let random = simulation.world.cx.random();
+        let partition_segments = pick(random, &[None, Some(1), Some(1)]);
+        let next = KeySchema { is_strong: random.chance(0.5), is_counter: false, partition_segments };
+        if next != current {
+            let crash = pick(random, crashes);
+            change_schema(simulation, next, crash)?;
+            current = next;
+        }
+    }
+    Some(())
+}
+
+/// Gives `schema` to the table after it has had keys, and leaves it empty. Only the first attempt has the `crash`.
+fn change_schema(simulation: &mut Simulation, schema: KeySchema, mut crash: Option<Step>) -> Option<()> {
     let before = simulation.world.nodes.newest_layout();
-    let settings = settings_for(&before);
-    let policies = json!(settings).to_string();
     let layout = Arc::clone(&before);
-    let mut keys = run_script(simulation, "writing before the switch", async move |cluster| {
-        let keys: Vec<Key> = (0..LEFTOVERS).map(|_| placed_key(&cluster, &layout)).collect();
+    run_script(simulation, "writing before the change", async move |cluster| {
+        let draw = |_| layout.place(Key::new(draw_key(&cluster, FIRST_GROUP)).expect("the key is short"));
+        let keys = Vec::from_iter((0..LEFTOVERS).map(draw));
         for key in &keys {
             cluster.until_success(async |node| overwrite(&node, key, Some("leftover".into())).await).await;
         }
-        Ok(keys)
-    })?;
-    let mut is_in_doubt = false;
-    for attempt in 0..MAX_ATTEMPTS {
-        delete(simulation, keys)?;
-        let is_frozen = SchemaChange::is_freezing;
-        let freeze = |layout: &Layout| begin(layout, schema, policies.clone());
-        let mut is_written = false;
-        if attempt == 0 {
-            propose(simulation, is_frozen, freeze);
-            is_written = try_put(simulation, &before, &mut is_in_doubt)?;
-        }
-        change_layout(simulation, is_frozen, freeze)?;
-        keys = list(simulation)?;
-        if keys.is_empty() {
-            is_written |= try_put(simulation, &before, &mut is_in_doubt)?;
-            let apply = |layout: &Layout| SchemaChange::apply(layout, REVISION_FLOOR);
-            simulation.world.watchers.on_schema_change();
-            change_layout(simulation, |layout| !is_frozen(layout), apply)?;
-            simulation.world.watchers.on_schema_change();
-            expect_settings(simulation, &settings, Outcome::Applied);
-            if KeySchema::own(&before, &KeyPrefix::new(TABLE_PREFIX)).partition_segments != schema.partition_segments {
-                is_written |= try_put(simulation, &before, &mut is_in_doubt)?;
-            }
-            if is_written {
-                simulation.world.cx.fail(Property::Durability, "the switch hides an acknowledged write".into());
-            }
-            simulation.world.cx.count("ranges: switch completed");
-            // A put with an unknown outcome may arrive after the switch, and the next stage expects an empty table.
-            if is_in_doubt {
-                simulation.run_for(MAX_REPLAY_DELAY);
-                let late = list(simulation)?;
-                delete(simulation, late)?;
-            }
-            return Some(());
-        }
-        change_layout(simulation, |layout| !is_frozen(layout), SchemaChange::cancel)?;
-        expect_settings(simulation, &settings, Outcome::Cancelled);
-        simulation.world.cx.count("ranges: switch cancelled");
-    }
-    simulation.world.cx.fail(Property::NoResurrection, format!("the deleted keys {keys:?} prevent the switch"));
-    None
-}
-
-fn list(simulation: &mut Simulation) -> Option<Vec<Key>> {
-    run_script(simulation, "listing the prefix", async |cluster| Ok(cluster.until_success(list_everywhere).await))
-}
-
-fn delete(simulation: &mut Simulation, keys: Vec<Key>) -> Option<()> {
-    run_script(simulation, "emptying the prefix", async move |cluster| {
-        for key in &keys {
-            cluster.until_success(async |node| overwrite(&node, key, None).await).await;
-        }
+        delete(&cluster, &keys).await;
         Ok(())
-    })
-}
-
-/// Freezes the table. In every other layout, it is the second prefix of the change.
-fn begin(layout: &Layout, schema: KeySchema, policies: String) -> Result<Layout, LayoutError> {
-    let table = KeyPrefix::new(TABLE_PREFIX);
-    if layout.version.is_multiple_of(2) {
-        let unused = (KeyPrefix::new("unused/"), KeySchema::default());
-        return SchemaChange::begin_several(layout, unused, vec![(table, schema)], policies);
+    })?;
+    let requests = draw_requests(simulation.world.cx.random(), &before, schema);
+    let switch = requests[0].last().expect("a request is not empty");
+    let mut may_be_applied =
+        switch.is_in(&before) || requests[1..].iter().flatten().any(|other| other.prefix == switch.prefix);
+    let mut may_write_late = false;
+    repeat(simulation, |simulation, attempt| {
+        // A put during the proposal usually cancels the change.
+        let races_with_proposal = attempt == 0 && simulation.world.cx.random().chance(0.5);
+        let mut puts = Vec::new();
+        let responses = send(simulation, &requests, crash.take(), |simulation, step| {
+            if step != Step::Proposing || races_with_proposal {
+                puts.push(start_put(simulation, &before));
+            }
+        })?;
+        may_be_applied |= !is_refusal(&responses[0]);
+        check_outcome(simulation, switch, &before, &responses[0], may_be_applied);
+        may_write_late |= check_puts(simulation, puts)?;
+        if responses.iter().any(|response| matches!(response, Some(Err(SchemaError::NotEmpty(_))))) {
+            empty_table(simulation)?;
+        }
+        Some(responses.iter().all(|response| *response == Some(Ok(()))))
+    })?;
+    let applied = KeySchema::own(&simulation.world.nodes.newest_layout(), &switch.prefix);
+    if applied != schema {
+        simulation.world.cx.fail(Property::NoLostUpdates, format!("the table has {applied:?} instead of {schema:?}"));
     }
-    SchemaChange::begin(layout, table, schema, policies)
+    simulation.world.cx.count("schema: changed");
+    if may_write_late {
+        simulation.run_for(MAX_REPLAY_DELAY);
+    }
+    empty_table(simulation)
 }
 
-/// Returns a change of a policy that no earlier request has made.
-fn settings_for(layout: &Layout) -> PolicyEntries {
-    let mut policies = Policies::default();
-    policies.write(WallTime(layout.version), NodeId(0), "table", Some("{}".into())).expect("the entry is small");
-    policies.changes_since(&Policies::default())
+/// Returns concurrent requests that together give `schema` to the table. The first ends with a switch of the table, whose
+/// other settings no earlier request has had.
+fn draw_requests(random: &mut Random, before: &Layout, schema: KeySchema) -> Vec<Vec<Switch>> {
+    let whole = Switch {
+        prefix: KeyPrefix::new(TABLE_PREFIX),
+        is_strong: Some(schema.is_strong),
+        partition_segments: Some(schema.partition_segments),
+        settings: Some(PolicyEdit::Set(json!({"after": before.version}).to_string())),
+        ..Switch::default()
+    };
+    let prefix = KeyPrefix::new(format!("unused-{}/", before.version));
+    let unused = Switch { prefix, is_counter: Some(true), ..Switch::default() };
+    match random.below(5) {
+        0 => vec![vec![whole]],
+        1 => vec![vec![unused, whole]],
+        2 => vec![vec![whole], vec![unused]],
+        3 => vec![vec![whole.clone()], vec![whole]],
+        _ => {
+            let consistency = Switch { partition_segments: None, settings: None, ..whole.clone() };
+            vec![vec![Switch { is_strong: None, ..whole }], vec![consistency]]
+        }
+    }
 }
 
-/// Checks that the nodes which took part in a switch have saved its `settings` if and only if it was applied.
-fn expect_settings(simulation: &mut Simulation, settings: &PolicyEntries, outcome: Outcome) {
+/// Returns whether a response says that the last switch of its request was not made.
+fn is_refusal(response: &Response) -> bool {
+    let Some(Err(error)) = response else { return false };
+    !matches!(
+        error,
+        SchemaError::Incomplete | SchemaError::Unfinished(_) | SchemaError::Apply(ApplyError::OutcomeUnknown { .. })
+    )
+}
+
+/// Checks that `switch` is applied if its response says so and only if it `may_be_applied`, and that the members have saved
+/// its settings exactly if it has changed the layout `before`.
+fn check_outcome(
+    simulation: &mut Simulation,
+    switch: &Switch,
+    before: &Layout,
+    response: &Response,
+    may_be_applied: bool,
+) {
     let world = &mut simulation.world;
+    let is_applied = switch.is_in(&world.nodes.newest_layout());
+    if (*response == Some(Ok(())) && !is_applied) || (is_applied && !may_be_applied) {
+        world.cx.fail(Property::AccurateErrors, format!("the response {response:?} to {switch:?} is wrong"));
+    }
+    match response {
+        None if is_applied => world.cx.count("schema: completed without its request"),
+        Some(Err(SchemaError::NotEmpty(_))) => world.cx.count("schema: refused because of a key"),
+        _ => {}
+    }
+    let has_changed = is_applied && !switch.is_in(before);
+    // A node that has lost its disk since gets the settings from its peers, at a later time.
+    let may_lack_settings = world.clients.oracle().lost_any_disk();
     for node in world.nodes.iter() {
         let is_member = node.metadata.layouts().versions().iter().all(|layout| layout.node(node.id()).is_some());
-        if is_member && node.metadata.policies().contains(settings) != (outcome == Outcome::Applied) {
-            let detail = format!("the settings of node {} do not match the outcome {outcome:?}", node.index());
+        let saved = node.metadata.policies().get(&namespace_entry_name(&switch.prefix));
+        let has_settings = saved.map(|saved| PolicyEdit::Set(saved.into())) == switch.settings;
+        if is_member && has_settings != has_changed && (has_settings || !may_lack_settings) {
+            let detail = format!("node {} has the settings {saved:?} after {switch:?}", node.index());
             world.cx.fail(Property::Convergence, detail);
         }
     }
 }
 
-fn placed_key(cluster: &ClusterIo, layout: &Layout) -> Key {
-    layout.place(Key::new(draw_key(cluster, FIRST_GROUP)).expect("the key is short"))
+/// Puts a new key with the weakest quorum, and with its placement in `layout`, like a gateway that lags behind.
+fn start_put(simulation: &mut Simulation, layout: &Layout) -> RacingPut {
+    let name = format!("{FIRST_GROUP}racing-{}", simulation.now().0);
+    let key = layout.place(Key::new(name.clone()).expect("the key is short"));
+    let result = spawn(simulation, async move |cluster| {
+        let options = Options { w: Quorum::Count(1), ..Options::default() };
+        cluster.connect_to_any()?.write(&key, Some("racing".into()), Some(DotSet::EMPTY), options).await
+    });
+    (name, result)
 }
 
-/// Sends a put with the old placement and the weakest quorum. Returns whether it was acknowledged, and sets
-/// `is_in_doubt` if its outcome is unknown.
-fn try_put(simulation: &mut Simulation, layout: &Arc<Layout>, is_in_doubt: &mut bool) -> Option<bool> {
-    let layout = Arc::clone(layout);
-    let result = run_script(simulation, "racing with the switch", async move |cluster| {
-        cluster.think().await;
-        let node = cluster.until_success(async |node| Ok(node)).await;
-        let options = Options { w: Quorum::Count(1), ..Options::default() };
-        Ok(node.write(&placed_key(&cluster, &layout), Some("racing".into()), Some(DotSet::EMPTY), options).await)
-    })?;
-    *is_in_doubt |= matches!(&result, Err(ListingError::Failed(failure)) if !failure.nothing_written());
-    Some(result.is_ok())
+/// Checks that no change has hidden an acknowledged put. Returns whether another put may still take effect.
+fn check_puts(simulation: &mut Simulation, puts: Vec<RacingPut>) -> Option<bool> {
+    let mut is_in_doubt = false;
+    for (name, result) in puts {
+        wait_for(simulation, "racing with a change", CHECK_INTERVAL, |_| result.borrow().is_some())?;
+        if let Err(error) = result.take()? {
+            is_in_doubt |= matches!(error, ListingError::Failed(failure) if !failure.nothing_written());
+            continue;
+        }
+        simulation.world.cx.count("schema: racing put acknowledged");
+        let state = run_script(simulation, "reading a racing put", async move |cluster| {
+            let options = Options { r: Quorum::All, ..Options::default() };
+            Ok(cluster.until_success(async |node| node.get(&node.key(name.as_bytes()), options).await).await)
+        })?;
+        if state.versions.is_empty() && !simulation.world.clients.oracle().lost_any_disk() {
+            simulation.world.cx.fail(Property::Durability, "a change of the schema hides an acknowledged put".into());
+        }
+    }
+    Some(is_in_doubt)
+}
+
+fn empty_table(simulation: &mut Simulation) -> Option<()> {
+    run_script(simulation, "emptying the table", async |cluster| {
+        delete(&cluster, &cluster.until_success(list_everywhere).await).await;
+        Ok(())
+    })
+}
+
+async fn delete(cluster: &ClusterIo, keys: &[Key]) {
+    for key in keys {
+        cluster.until_success(async |node| overwrite(&node, key, None).await).await;
+    }
 }
 
 async fn list_everywhere(node: NodeIo) -> Result<Vec<Key>, ListingError> {
@@ -157,33 +237,5 @@ async fn list_everywhere(node: NodeIo) -> Result<Vec<Key>, ListingError> {
         if page.next.is_none() {
             return Ok(keys);
         }
-    }
-}
-
-/// Repeats a proposal until it is applied in all live layouts of all nodes.
-pub(super) fn change_layout(
-    simulation: &mut Simulation,
-    is_applied: impl Fn(&Layout) -> bool,
-    change: impl Fn(&Layout) -> Result<Layout, LayoutError>,
-) -> Option<()> {
-    wait_for(simulation, "changing the namespace", CHECK_INTERVAL, |simulation| {
-        propose(simulation, &is_applied, &change);
-        let mut layouts = simulation.world.nodes.iter().flat_map(|node| node.metadata.layouts().versions());
-        layouts.all(|layout| is_applied(layout))
-    })
-}
-
-/// Proposes `change` at a random node, unless that node has applied it or is in another change.
-fn propose(
-    simulation: &mut Simulation,
-    is_applied: impl Fn(&Layout) -> bool,
-    change: impl Fn(&Layout) -> Result<Layout, LayoutError>,
-) {
-    let world = &mut simulation.world;
-    let node = world.cx.random().below(world.nodes.len() as u64) as usize;
-    let Some(layouts) = world.nodes[node].view().map(|view| Arc::clone(&view.layouts)) else { return };
-    let newest = layouts.newest();
-    if layouts.versions.len() == 1 && !is_applied(newest) {
-        world.propose_layout(node, newest.version, change(newest).expect("the settings are valid"));
     }
 }

@@ -4,8 +4,8 @@ use super::observation::Observation;
 use crate::engine::{Context, Counters, Mailbox};
 use crate::node::Nodes;
 use bytes::Bytes;
-use dunlin_core::client::NodeClient;
-use dunlin_core::control::{LiveLayouts, View};
+use dunlin_core::client::{ControlClient, ControlStatus, NodeClient};
+use dunlin_core::control::{ApplyError, LiveLayouts, View};
 use dunlin_core::listing::{ListingError, PageBudget, PageContext, Work, visible_values};
 use dunlin_core::replication::{
     ClientRequest, Command, Condition, Failure, InteractiveOperation, InteractiveRequest, KeyView, NewContent,
@@ -14,8 +14,10 @@ use dunlin_core::replication::{
 use dunlin_model::base::{Key, KeyPrefix, Now, Random, Time};
 use dunlin_model::causal::{DotSet, Filled, TokenSecret, live_hash};
 use dunlin_model::policy::{Conflicts, Namespace, Namespaces};
+use dunlin_model::ring::Layout;
 use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 use std::task::Poll;
 use std::time::Duration;
@@ -51,10 +53,20 @@ pub(crate) enum Call {
     Sleep(Duration),
 }
 
+/// A layout that a job proposes at a node. It gets no response if the process exits.
+#[derive(Clone)]
+pub(crate) struct Proposal {
+    pub(crate) process: ProcessId,
+    /// The version that `layout` follows.
+    pub(crate) expected: u64,
+    pub(crate) layout: Arc<Layout>,
+}
+
 /// The jobs' access to the simulation. Clones share the state.
 #[derive(Clone)]
 pub(crate) struct ClusterIo {
     mailbox: Mailbox<Call>,
+    proposals: Mailbox<Proposal, Result<(), ApplyError>>,
     environment: Arc<Mutex<Environment>>,
 }
 
@@ -72,6 +84,7 @@ struct Environment {
 struct NodeState {
     view: Arc<View>,
     now: Now,
+    control: ControlStatus,
 }
 
 /// A connection to one process. Its requests fail once the process has exited.
@@ -93,7 +106,11 @@ impl ClusterIo {
             running: BTreeSet::new(),
             nodes: BTreeMap::new(),
         };
-        ClusterIo { mailbox: Mailbox::default(), environment: Arc::new(Mutex::new(environment)) }
+        ClusterIo {
+            mailbox: Mailbox::default(),
+            proposals: Mailbox::default(),
+            environment: Arc::new(Mutex::new(environment)),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Environment> {
@@ -102,6 +119,10 @@ impl ClusterIo {
 
     pub(crate) fn mailbox(&self) -> &Mailbox<Call> {
         &self.mailbox
+    }
+
+    pub(crate) fn proposals(&self) -> &Mailbox<Proposal, Result<(), ApplyError>> {
+        &self.proposals
     }
 
     /// Must be called before a job is polled. The `avoided` nodes count as stopped.
@@ -118,7 +139,10 @@ impl ClusterIo {
                     View::new(node.id(), &LiveLayouts::single(Arc::clone(nodes.full_layout())).into()).into()
                 }
             };
-            environment.nodes.insert(node.index(), NodeState { view, now: node.cluster_time(cx.now()) });
+            let control = node.control().map_or_else(ControlStatus::default, |control| {
+                ControlStatus::new(&view, control.members(), &control.trackers(), control.policies())
+            });
+            environment.nodes.insert(node.index(), NodeState { view, now: node.cluster_time(cx.now()), control });
             if node.is_running() && !avoided.contains(&node.index()) {
                 environment.running.insert((node.index(), node.boot()));
             }
@@ -356,6 +380,23 @@ impl NodeClient for NodeIo {
 
     fn view(&self) -> Arc<View> {
         Arc::clone(&self.cluster.lock().nodes[&self.process.0].view)
+    }
+}
+
+impl ControlClient for NodeIo {
+    type Error = Infallible;
+
+    async fn propose(&self, expected: u64, layout: Layout) -> Result<Result<(), ApplyError>, Infallible> {
+        Ok(self.cluster.proposals.call(Proposal { process: self.process, expected, layout: layout.into() }).await)
+    }
+
+    fn status(&self) -> ControlStatus {
+        self.cluster.lock().nodes[&self.process.0].control.clone()
+    }
+
+    /// The runs that change schemas use `fsync`.
+    fn check_durability(&self) -> Result<(), Infallible> {
+        Ok(())
     }
 }
 

@@ -9,6 +9,6 @@ mod observation;
 
 pub(super) use backup::back_up;
 pub(crate) use backup::{Source, with_retries};
-pub(crate) use io::{Call, ClusterIo, NodeIo};
+pub(crate) use io::{Call, ClusterIo, NodeIo, ProcessId, Proposal};
 pub(crate) use listing::{list_all, list_in_transaction};
 pub(crate) use observation::{Guarantee, JobError, Observation, Values};
