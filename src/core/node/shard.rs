@@ -113,7 +113,7 @@ impl Shard {
                     // The front end has another layout, in which the key is strong.
                     _ if kind == KeyKind::Eventual && command.author.is_some() => cx.fail(origin, Failure::NotReady),
                     KeyRoute::Coordinator => {
-                        self.coordinator.start(cx, store, origin, command.into_command(), Forwarding::default())
+                        self.coordinator.start(cx, store, origin, command.into_command(), &Forwarding::default())
                     }
                     KeyRoute::Register(KeyKind::Eventual) => self.strong.start_update(cx, origin, command),
                     KeyRoute::Register(KeyKind::Strong) => self.strong.start_strong_key(cx, origin, command),
@@ -187,10 +187,10 @@ impl Shard {
                 cx.fail(Origin::Peer { node: from, request }, Failure::NotReady)
             }
             Message::Forward { request, command, forwarding } if from == cx.me.node => {
-                coordinator.start(cx, store, Origin::Task { call: request }, *command, forwarding)
+                coordinator.start(cx, store, Origin::Task { call: request }, *command, &forwarding)
             }
             Message::Forward { request, command, forwarding } => {
-                coordinator.start(cx, store, Origin::Peer { node: from, request }, *command, forwarding)
+                coordinator.start(cx, store, Origin::Peer { node: from, request }, *command, &forwarding)
             }
             Message::ForwardResponse { request, outcome } => {
                 coordinator.on_forward_response(cx, store, from, ForwardId(request), outcome)
@@ -350,7 +350,7 @@ impl Shard {
             ReadTag::Expiry(hash) => match self.expiry.on_local_read(cx, hash, found) {
                 Some(Cleanup::Strong(key)) => self.strong.expire(cx, key),
                 Some(Cleanup::Eventual(delete)) => {
-                    self.coordinator.start_write(cx, store, Origin::Internal, *delete, Forwarding::default())
+                    self.coordinator.start_write(cx, store, Origin::Internal, *delete, &Forwarding::default())
                 }
                 None => {}
             },

@@ -104,7 +104,7 @@ impl ContextRead {
         store: &mut LocalStore,
         (write, partition): (WriteId, PartitionId),
         (options, dependency): (&Options, Dependency),
-        forwarding: Forwarding,
+        forwarding: &Forwarding,
     ) -> Self {
         let owners = cx.view.owners(partition);
         let layout = owners.layout();

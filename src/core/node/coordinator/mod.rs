@@ -56,7 +56,7 @@ impl Coordinator {
         store: &mut LocalStore,
         origin: Origin,
         command: Command,
-        forwarding: Forwarding,
+        forwarding: &Forwarding,
     ) {
         if self.open_commands() >= MAX_OPEN_COMMANDS {
             cx.emit(NodeEvent::Overloaded);
@@ -97,7 +97,7 @@ impl Coordinator {
         store: &mut LocalStore,
         origin: Origin,
         command: Command,
-        forwarding: Forwarding,
+        forwarding: &Forwarding,
     ) {
         let partition = cx.partition_of(&command.key);
         let quorums = match write_quorums(&cx.view, partition, &command.options, forwarding.zone_or(cx.view.zone())) {
@@ -147,7 +147,7 @@ impl Coordinator {
             let required = quorums.iter().map(|quorum| quorum.required).max().unwrap_or_default();
             return cx.fail(origin, Failure::TooFewReplicas { required, reachable: 0 });
         }
-        self.open_write(cx, store, origin, command, quorums, Forwarding::default());
+        self.open_write(cx, store, origin, command, quorums, &Forwarding::default());
     }
 
     fn open_write(
@@ -157,7 +157,7 @@ impl Coordinator {
         origin: Origin,
         command: Command,
         quorums: Vec<TallyRow>,
-        forwarding: Forwarding,
+        forwarding: &Forwarding,
     ) {
         let Some(write) = Write::new(cx, store, origin, command, quorums, forwarding) else {
             return cx.fail(origin, Failure::NotReady);

@@ -79,7 +79,7 @@ impl Write {
         origin: Origin,
         command: Command,
         quorums: Vec<TallyRow>,
-        forwarding: Forwarding,
+        forwarding: &Forwarding,
     ) -> Option<Box<Write>> {
         let Command { key, operation, options } = command;
         let dependency = Dependency::of(&operation, &options);
@@ -320,7 +320,7 @@ impl Write {
         self.dependency = Dependency::Rivals;
         let timeout_ms = self.deadline.since(cx.now.time).as_millis() as u64;
         let request = (&Options { timeout_ms, ..self.options }, self.dependency);
-        let read = ContextRead::new(cx, store, (self.id, self.partition), request, Forwarding::default());
+        let read = ContextRead::new(cx, store, (self.id, self.partition), request, &Forwarding::default());
         self.phase = Phase::ReadingContexts(read);
         self.start(cx, store, clock)
     }
