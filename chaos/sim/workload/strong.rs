@@ -5,9 +5,9 @@ use super::strong_keys::{AcceptedRevisions, STRONG_PREFIX, StrongKeys, hash_of};
 use crate::checkers::{MajorityLoss, ObservedTransaction, ValueId, Violation};
 use crate::config::{Fault, RunConfig, STRONG_GROUP, StrongWorkload, pick};
 use dunlin_core::replication::{
-    Command, Comparison, Condition, Explain, Failure, IdempotencyKey, InteractiveOperation, InteractiveRequest,
-    KeyOperation, ListCommand, Operation, Options, OtherWriters, Outcome, StrongCommand, StrongOperation,
-    StrongOutcome, Transaction, TransactionError, TransactionId,
+    Command, Comparison, Condition, Explain, Failure, Idempotency, IdempotencyKey, InteractiveOperation,
+    InteractiveRequest, KeyOperation, ListCommand, Operation, Options, OtherWriters, Outcome, StrongCommand,
+    StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId,
 };
 use dunlin_model::base::{Key, KeyPrefix, Random, Time};
 use dunlin_model::ring::Partitioning;
@@ -254,7 +254,11 @@ impl StrongClients {
                 if let StrongOperation::Execute(transaction) = &mut command.operation {
                     let mut id = [0; 32];
                     id[..8].copy_from_slice(&request.to_le_bytes());
-                    transaction.make_idempotent(IdempotencyKey { id, fingerprint: id, claim: None }, self.partitioning);
+                    if !transaction.written_keys().is_empty() {
+                        let key = IdempotencyKey { id, fingerprint: id, claim: None };
+                        let keys = Vec::from_iter(transaction.client_keys());
+                        transaction.idempotency = Idempotency::of_keys(key, &keys, self.partitioning);
+                    }
                 }
                 let next = ClientRequest::Strong(command.clone());
                 (Job::Idempotent(Box::new(Idempotent { job, command, start, repeats: 0 })), next)

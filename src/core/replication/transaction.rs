@@ -404,13 +404,6 @@ impl Idempotency {
 }
 
 impl Transaction {
-    /// Adds an idempotency record in the partition of the first key, unless the transaction only reads.
-    pub fn make_idempotent(&mut self, key: IdempotencyKey, partitioning: Partitioning) {
-        if !self.written_keys().is_empty() {
-            self.idempotency = Idempotency::of_keys(key, &Vec::from_iter(self.client_keys()), partitioning);
-        }
-    }
-
     /// See [`Idempotency::limit`].
     pub(crate) fn limit_record(&mut self) {
         if let Some(idempotency) = &mut self.idempotency {

@@ -158,6 +158,11 @@ impl Patch {
         self.as_increment().map_or(PatchError::Encoded, |_| IncrementError::NotJson.into())
     }
 
+    /// Returns whether the patch is the result of [`Self::increment`].
+    pub fn is_increment(&self) -> bool {
+        self.as_increment().is_some()
+    }
+
     fn as_increment(&self) -> Option<&FieldIncrement> {
         if let Kind::Increment(increment) = &self.kind { Some(increment) } else { None }
     }

@@ -81,6 +81,9 @@ impl<'a, 'c> Preparation<'a, 'c> {
             check_idempotent(service, &key, &options)?;
             idempotency = record_of(service, self.caller, idempotency_key, &[&key]);
         }
+        if schema.is_counter && matches!(write, Write::Put(..) | Write::Patch(..)) {
+            return Err(ServiceError::WriteOfCounter);
+        }
         let namespace = service.settings_of(key.as_bytes());
         let verified = preconditions.verify_with(service.secrets(), &key)?.map(|given| *given).unwrap_or_default();
         let (consistency, session) = self.consistency(schema, &options)?;

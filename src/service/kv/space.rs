@@ -9,7 +9,7 @@ use dunlin_core::replication::{
     Transaction, TransactionError,
 };
 use dunlin_model::base::Key;
-use dunlin_model::causal::{Version, has_value};
+use dunlin_model::causal::{Filled, Version, has_value};
 use dunlin_model::filter::PatchError;
 use dunlin_runtime::usage::{Charge, with_charges};
 use std::collections::BTreeSet;
@@ -35,9 +35,11 @@ impl<'k> Demand<'k> {
         let mut rewritten = BTreeSet::new();
         match work {
             Work::Key(request) => {
-                let KeyRequest { key, operation, author, .. } = &**request;
+                let KeyRequest { key, operation, author, session, .. } = &**request;
                 match operation {
                     Operation::Write { content: Some(content), .. } => writes.push((key, content.bytes())),
+                    // Only its commit is refused, because a client may commit without reading each result of its batch.
+                    Operation::Patch(change, _) if session.is_some() && change.patch.is_increment() => {}
                     Operation::Patch(change, _) => {
                         writes.push((key, change.patch.bytes()));
                         if change.patch.has_copy() || author.is_some() {
@@ -161,11 +163,13 @@ async fn run_in_old_space(
             let bytes = new.bytes() as u64;
             replaced_bytes(operation, &versions) >= Some(bytes)
         }
-        Operation::Patch(change, _) => {
+        Operation::Patch(change, condition) => {
             let largest = versions.iter().map(|old| &*old.content).max_by_key(|old| old.value.len());
             change.max_bytes = change.max_bytes.min(largest.map_or(0, |old| old.value.len()));
+            let state = Filled { versions: versions.iter().cloned().collect(), ..Filled::default() };
             // The core would record its refusal, and return it to a repeat for which there is room.
-            idempotency.is_none() || !change.apply(key, largest).is_err_and(|error| is_too_large(&error))
+            let is_recorded = idempotency.is_some() && condition.holds(&state, calls.service.now());
+            !(is_recorded && change.apply(key, largest).is_err_and(|error| is_too_large(&error)))
         }
         _ => has_value(&versions, calls.service.now()),
     };

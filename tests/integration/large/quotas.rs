@@ -249,6 +249,7 @@ fn full_namespace_accepts_writes_that_do_not_grow_the_data() {
 
     for (document, counter) in keys {
         expect_refused(&node, patch(document, 10));
+        expect_refused(&node, with_header(patch(document, 10), "idempotency-key", document));
         expect(200, node.send(patch(document, 2)));
         expect(200, node.send(increment(counter)));
         expect_refused(&node, increment(&format!("{counter}2")));

@@ -5,10 +5,10 @@ use super::scene::{CommandExt, Packet, Scene, delete, get, put, values};
 use crate::control::LiveLayouts;
 use crate::node::{Input, NodeEvent};
 use crate::replication::{
-    CallKind, CallResult, Command, Condition, CounterOperation, Explain, Explanation, Failure, IdempotencyKey,
-    InteractiveOperation, InteractiveRequest, KeyOperation, KeyPattern, LogRequest, LogUpdate, Message, NewContent,
-    Operation, OtherWriters, Outcome, RecordStep, SessionBatch, Step, StrongCommand, StrongOperation, StrongOutcome,
-    Transaction, TransactionError, TransactionId, WatchMessage,
+    CallKind, CallResult, Command, Condition, CounterOperation, Explain, Explanation, Failure, Idempotency,
+    IdempotencyKey, InteractiveOperation, InteractiveRequest, KeyOperation, KeyPattern, LogRequest, LogUpdate, Message,
+    NewContent, Operation, OtherWriters, Outcome, RecordStep, SessionBatch, Step, StrongCommand, StrongOperation,
+    StrongOutcome, Transaction, TransactionError, TransactionId, WatchMessage,
 };
 use dunlin_model::base::limits::{IDEMPOTENCY_RECORD_TTL_MS, MAX_OPEN_TRANSACTIONS};
 use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, NodeId, WallTime};
@@ -751,10 +751,9 @@ fn idempotent_transaction_applies_once_until_its_record_expires() {
         let increment = |fingerprint: u8| {
             let operation = on_four_keys(&KeyOperation::Increment { by: 1, ttl_ms: None });
             let StrongOperation::Execute(mut transaction) = operation else { unreachable!() };
-            transaction.make_idempotent(
-                IdempotencyKey { id: [0; 32], fingerprint: [fingerprint; 32], claim: None },
-                partitioning,
-            );
+            let key = IdempotencyKey { id: [0; 32], fingerprint: [fingerprint; 32], claim: None };
+            transaction.idempotency =
+                Idempotency::of_keys(key, &Vec::from_iter(transaction.client_keys()), partitioning);
             StrongOperation::Execute(transaction)
         };
         let requests = nodes.map(|node| scene.strong_command(node, increment(1)));

@@ -27,7 +27,8 @@ pub fn metadata_messages() -> Vec<Message> {
     let request = |request| Message::Strong(StrongMessage::Request(1, request));
     let response = |result| Message::Strong(StrongMessage::Response(1, StrongResponse::Proposed(Ok(result))));
     let mut transaction = Transaction { then: vec![(strong_key().0, KeyOperation::Delete)], ..Transaction::default() };
-    transaction.make_idempotent(IdempotencyKey { id: [1; 32], fingerprint: [2; 32], claim: None }, layout.partitioning);
+    let idempotency_key = IdempotencyKey { id: [1; 32], fingerprint: [2; 32], claim: None };
+    transaction.idempotency = Idempotency::of_keys(idempotency_key, &[&strong_key().0], layout.partitioning);
     vec![
         Message::Policy(PolicyMessage::Replicate { id: 1, entries: second.changes_since(&first) }),
         Message::Policy(PolicyMessage::Acknowledge { id: 1, is_saved: true }),
