@@ -57,8 +57,8 @@ pub(super) fn record_gap(fields: &mut Map<String, Value>, current: History, now:
     fields.insert(HISTORY_FROM_FIELD.into(), from.max(current.complete_from).0.into());
 }
 
-/// If the `fields` of a restore turn a history on, adds the time at which it starts. A backup has no earlier changes.
-pub(super) fn record_restore(fields: &mut Map<String, Value>, now: WallTime) {
+/// If `fields` turn a history on, adds the time at which it starts.
+pub(super) fn record_start(fields: &mut Map<String, Value>, now: WallTime) {
     if fields.get("history_ms").is_some_and(Value::is_u64) {
         fields.insert(HISTORY_FROM_FIELD.into(), now.0.into());
     }

@@ -1,7 +1,7 @@
 //! `/admin/namespaces`.
 
 use super::access::{check_no_wildcard, parse_json, policy_admin};
-use super::histories::{record_gap, record_restore};
+use super::histories::{record_gap, record_start};
 use super::namespace_plan::NamespacePlan;
 use super::strong::invalid;
 use crate::audit::{with_change, without_audit};
@@ -222,8 +222,8 @@ fn plan(
     let edit = |prefix: &KeyPrefix, mut fields: Map<String, Value>| {
         if let Some((_, history)) = rules.namespaces.histories().find(|(own, _)| *own == prefix) {
             record_gap(&mut fields, *history, service.now());
-        } else if rules.restores.has_token(request.caller.credential()) {
-            record_restore(&mut fields, service.now());
+        } else {
+            record_start(&mut fields, service.now());
         }
         edit(prefix, fields)
     };

@@ -14,7 +14,7 @@ pub struct History {
     pub id: u64,
     /// How long a change is kept, in milliseconds.
     pub retention_ms: u64,
-    /// Earlier changes may be missing, because the retention was shorter, or the history was turned off or restored.
+    /// Earlier changes may be missing, because the retention was shorter, or the history was off.
     pub complete_from: WallTime,
 }
 

@@ -99,7 +99,8 @@ fn history_prints_one_escaped_line_per_change_of_the_key() {
     let json = succeeds(&["history", "h/a", "--json", "--url", &url]);
     assert!(json.is_ascii(), "{json}");
     assert_eq!(values(json.lines().next().unwrap()), ["x\n\t\x1b[2J\u{9b}"]);
-    assert_eq!(values(&succeeds(&["changes", "h/ab", "--since", "10m ago", "--url", &url])), ["other"]);
+    fails(&["changes", "h/ab", "--since", "10m ago", "--url", &url], "history_gone");
+    assert_eq!(values(&succeeds(&["changes", "h/ab", "--since", rows[0][0], "--url", &url])), ["other"]);
     assert_eq!(succeeds(&["changes", "h/", "--since", "2100-01-01T01:00:00+01:00", "--url", &url]), "");
     assert_eq!(run(&["changes", "h/", "--since", "2027-01-03 14:05", "--url", &url]).0, Some(2));
     fails(&["history", "other", "--url", &url], "no_history");

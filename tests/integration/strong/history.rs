@@ -103,6 +103,9 @@ fn cursor_that_would_miss_changes_is_gone() {
     expect_problem(400, "parameter_invalid", node.send(changes(&[("prefix", "s/a"), ("cursor", &cursor)])));
     expect(204, node.send(put("s/a", "2")));
     let since = changes(&[("prefix", "s/"), ("since", "2020-01-01T00:00:00Z")]);
+    expect_problem(410, "history_gone", node.send(since));
+    let first = page(&node, &[("prefix", "s/")]).0.remove(0);
+    let since = changes(&[("prefix", "s/"), ("since", first["time"].as_str().unwrap())]);
     assert_eq!(expect(200, node.send(since.clone())).json().unwrap()["changes"].as_array().unwrap().len(), 2);
     assert_eq!(summary(&page(&node, &[("prefix", "s/"), ("cursor", &cursor)]).0), ["put s/a 1>2"]);
 
