@@ -8,8 +8,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// The content type of a lock and of its queue. Backups omit such values, and a restore does not change them.
-pub const LOCK_TYPE: &str = "application/vnd.dunlin.lock";
+pub use dunlin_model::register::LOCK_TYPE;
 
 /// The media type of [`Siblings`], which lists zero, one or many values.
 pub const SIBLINGS_JSON: &str = "application/vnd.dunlin.siblings+json";

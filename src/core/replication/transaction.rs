@@ -30,6 +30,9 @@ pub(crate) const MAX_STORED_VALUE_BYTES: usize = MAX_TRANSACTION_VALUE_BYTES + M
 /// An upper bound on the size of all changes of one transaction, in bytes.
 pub(crate) const MAX_STORED_BYTES: usize = MAX_TRANSACTION_BYTES + MAX_TRANSACTION_KEYS * MAX_ATTRIBUTE_BYTES;
 
+/// A value of up to this many bytes can be touched on a full disk, as the holder of a lock has.
+const MAX_RENEWED_BYTES: usize = 128;
+
 /// The size in bytes of a small idempotency record. The results of the most writes that a transaction can have fit.
 pub const SMALL_RECORD_BYTES: usize = 32 << 10;
 
@@ -453,6 +456,18 @@ impl Transaction {
             .filter(|(_, operation)| matches!(operation, KeyOperation::Patch(change) if change.patch.has_copy()))
             .map(|(key, _)| key)
             .collect()
+    }
+
+    /// Returns the keys of the operations that a full disk refuses. That excludes the touch of a value which a comparison shows
+    /// to be small, so that a lock can be renewed.
+    pub(crate) fn keys_needing_space(&self) -> impl Iterator<Item = &Key> {
+        let is_renewal = matches!(
+            (self.comparisons.as_slice(), self.then.first()),
+            ([(compared, Comparison::Value(value))], Some((key, KeyOperation::Touch(_))))
+                if compared == key && value.len() <= MAX_RENEWED_BYTES
+        );
+        let others = self.operations().skip(usize::from(is_renewal));
+        others.filter(|(_, operation)| operation.new_bytes().is_some()).map(|(key, _)| key)
     }
 
     /// Like [`Self::new_bytes`], but assumes that touched values have the maximum size. A round stores each key once, so

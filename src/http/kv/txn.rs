@@ -18,7 +18,7 @@ use dunlin_api::{BatchOperation, BatchResult, Code, MAX_BATCH_OPERATIONS, Txn, T
 use dunlin_core::replication::Comparison;
 use dunlin_model::base::Key;
 use dunlin_model::filter::{Filter, MAX_CONDITIONS, Matcher, Operator};
-use dunlin_service::kv::{Operation, RequestOptions, ServiceError, TransactionRequest};
+use dunlin_service::kv::{Charging, Operation, RequestOptions, ServiceError, TransactionRequest};
 use hyper::StatusCode;
 use serde_json::json;
 
@@ -54,7 +54,9 @@ pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
     let (else_keys, otherwise) = branch("else", txn.otherwise)?;
     let then_summary = Operations::new(&request.caller, &then);
     let else_summary = Operations::new(&request.caller, &otherwise);
-    let transaction = Operation::Transaction(TransactionRequest { comparisons, then, otherwise, options }.into());
+    let transaction = Operation::Transaction(
+        TransactionRequest { comparisons, then, otherwise, options, charging: Charging::Charged }.into(),
+    );
     let reply = service.execute_one(&request.caller, transaction, idempotency_key).await;
     let mut response = match reply.result {
         Ok(executed) => {

@@ -44,6 +44,9 @@ pub struct Change {
     pub value: Option<RecordedValue>,
     /// The value that was replaced.
     pub previous: Option<RecordedValue>,
+    /// Whether `previous` is stored without its bytes, because `value` has the same. Requires cluster version 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shares_value: bool,
 }
 
 /// A value in a [`Change`].
@@ -81,6 +84,26 @@ pub struct HistoryLog {
 }
 
 impl Change {
+    /// Removes the bytes of the previous value if they equal the new ones, as after a touch.
+    pub fn share_value(&mut self) {
+        if let (Some(value), Some(previous)) = (&self.value, &mut self.previous)
+            && !value.content.value.is_empty()
+            && value.content.value == previous.content.value
+        {
+            Arc::make_mut(&mut previous.content).value = Default::default();
+            self.shares_value = true;
+        }
+    }
+
+    /// Undoes [`Self::share_value`].
+    pub fn unshare_value(&mut self) {
+        if std::mem::take(&mut self.shares_value)
+            && let (Some(value), Some(previous)) = (&self.value, &mut self.previous)
+        {
+            Arc::make_mut(&mut previous.content).value = value.content.value.clone();
+        }
+    }
+
     /// Returns the size of the key and the values in bytes.
     pub fn bytes(&self) -> usize {
         let values = self.value.iter().chain(&self.previous).map(|value| value.content.bytes());
@@ -92,12 +115,18 @@ impl RecordedValue {
     /// Records `version`, without its value if that is stored in chunks or has more than `max_bytes`.
     pub fn new(version: &Version, max_bytes: usize) -> RecordedValue {
         let revision = super::revision_of(Some(version));
-        let whole = &version.content;
-        if !whole.is_chunked() && whole.value.len() <= max_bytes {
-            return RecordedValue { revision, content: Arc::clone(whole), omitted_bytes: None };
+        let mut recorded = RecordedValue { revision, content: Arc::clone(&version.content), omitted_bytes: None };
+        recorded.limit(max_bytes);
+        recorded
+    }
+
+    /// Keeps only the attributes of a value that is stored in chunks or has more than `max_bytes`.
+    pub fn limit(&mut self, max_bytes: usize) {
+        if self.content.is_chunked() || self.content.value.len() > max_bytes {
+            self.omitted_bytes = Some(self.content.size());
+            self.content =
+                Arc::new(Content { value: Default::default(), chunks: None, ..Content::clone(&self.content) });
         }
-        let content = Arc::new(Content { value: Default::default(), chunks: None, ..Content::clone(whole) });
-        RecordedValue { revision, content, omitted_bytes: Some(whole.size()) }
     }
 }
 

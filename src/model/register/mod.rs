@@ -7,12 +7,14 @@
 //! This module contains only data. The protocol is in `dunlin_core::node`. See docs/internals/strong-consistency.md.
 
 mod history;
+mod lock_keys;
 mod receipts;
 mod state;
 mod transaction;
 mod vote;
 
 pub use history::{Author, Change, ChangeKind, HistoryLog, HistoryLogs, RecordedValue};
+pub use lock_keys::{LOCK_QUEUE_SUFFIX, LOCK_TYPE, is_lock_queue, is_lock_renewal};
 pub use receipts::{MAX_RESULT_BYTES, Receipt, Receipts, StepId};
 pub use state::{
     ADOPTED_REVISION, BatchWrite, KeyChange, PendingWrite, Register, highest_revision, revision_at, revision_dot,

@@ -1,6 +1,7 @@
 //! The calls to the core of an operation that needs several.
 
 use super::key_value::KeyValueService;
+use super::request::Charging;
 use super::spans::CallSpans;
 use crate::auth::Caller;
 use dunlin_core::replication::{
@@ -13,7 +14,7 @@ use std::sync::OnceLock;
 #[derive(Debug)]
 pub(super) enum Work {
     Key(Box<KeyRequest>),
-    Transaction { transaction: Box<Transaction>, timeout_ms: u64, explain: Explain },
+    Transaction { transaction: Box<Transaction>, timeout_ms: u64, explain: Explain, charging: Charging },
 }
 
 /// Makes calls on behalf of one caller, and keeps the explanation of the first.

@@ -130,7 +130,7 @@ impl<'a, 'c> Preparation<'a, 'c> {
     }
 
     fn transaction(&self, request: TransactionRequest) -> Result<(Work, ReplyBuilder<'a>), ServiceError> {
-        let TransactionRequest { comparisons, then, otherwise, options } = request;
+        let TransactionRequest { comparisons, then, otherwise, options, charging } = request;
         let service = self.service;
         let admission = service.core().admit();
         options.check_strong()?;
@@ -158,6 +158,7 @@ impl<'a, 'c> Preparation<'a, 'c> {
             transaction: transaction.into(),
             timeout_ms: options.timeout_ms,
             explain: options.explain,
+            charging,
         };
         Ok((work, ReplyBuilder::new(service, expected, Consistency::Strong, Some(admission))))
     }

@@ -119,6 +119,18 @@ pub struct TransactionRequest {
     pub otherwise: Vec<Operation>,
     /// These apply instead of the options of the operations.
     pub options: RequestOptions,
+    /// Whether quotas apply.
+    pub charging: Charging,
+}
+
+/// Whether the writes of a transaction are charged to quotas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Charging {
+    /// A full namespace refuses the writes that grow it.
+    #[default]
+    Charged,
+    /// The writes keep a lock or its queue alive, which a full namespace must not end.
+    Exempt,
 }
 
 /// A listing of keys.

@@ -2,6 +2,7 @@
 
 use super::calls::{Calls, Work};
 use super::error::ServiceError;
+use super::request::Charging;
 use crate::usage::QuotaError;
 use dunlin_core::node::Preview;
 use dunlin_core::replication::{
@@ -79,7 +80,8 @@ fn stored_bytes((key, operation): &(Key, KeyOperation)) -> Option<(&Key, usize)>
 
 /// Executes `work` unless it would grow a full namespace.
 pub(super) async fn run_within_quotas(calls: &Calls<'_>, work: Work) -> Result<Outcome, ServiceError> {
-    if !calls.service.authenticator().rules().has_quotas {
+    let is_exempt = matches!(work, Work::Transaction { charging: Charging::Exempt, .. });
+    if is_exempt || !calls.service.authenticator().rules().has_quotas {
         return Ok(calls.execute(work).await);
     }
     let quotas = calls.service.quotas();

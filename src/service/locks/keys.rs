@@ -2,9 +2,10 @@
 
 use crate::auth::Caller;
 use crate::kv::{
-    self, GetRequest, KeyValueService, Operation, Preconditions, ReadResponse, RequestOptions, ServiceError,
+    self, Charging, GetRequest, KeyValueService, Operation, Preconditions, ReadResponse, RequestOptions, ServiceError,
     TransactionRequest, ValueAttributes, WriteRequest,
 };
+use crate::usage::QuotaError;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
 use bytes::Bytes;
@@ -14,10 +15,8 @@ use dunlin_core::locks::{Lock, LockKeys, Stored, Write};
 use dunlin_core::replication::{Comparison, Failure, TransactionError};
 use dunlin_model::base::limits::MAX_KEY_BYTES;
 use dunlin_model::base::{Key, KeyPrefix};
+use dunlin_model::register::LOCK_QUEUE_SUFFIX;
 use ring::digest::{SHA256, digest};
-
-/// The queue key is the key of the lock with this suffix.
-const QUEUE_SUFFIX: &[u8] = b"#dunlin-queue";
 
 /// The keys of locks, as one caller may use them.
 #[derive(Debug, Clone)]
@@ -25,6 +24,7 @@ pub struct CallerKeys<'a> {
     service: &'a KeyValueService,
     caller: &'a Caller,
     options: RequestOptions,
+    queue: Key,
 }
 
 impl<'a> CallerKeys<'a> {
@@ -45,11 +45,56 @@ impl<'a> CallerKeys<'a> {
         let queue =
             Key::new(queue_key(key.as_bytes())).map_err(|_| ServiceError::UnexpectedOutcome { in_doubt: false })?;
         caller.authorize_key(Role::Write, &queue)?;
-        Ok(Lock::new(CallerKeys { service, caller, options }, key, queue, holder))
+        Ok(Lock::new(CallerKeys { service, caller, options, queue: queue.clone() }, key, queue, holder))
     }
 
     fn get(&self, key: &Key) -> GetRequest {
         GetRequest::new(key.clone(), self.options)
+    }
+
+    async fn execute(
+        &self,
+        key: &Key,
+        comparison: Comparison,
+        write: Write,
+        charging: Charging,
+    ) -> Result<(bool, Option<Stored>), ServiceError> {
+        let write = match write {
+            Write::Put(value, ttl_ms) => kv::Write::Put(ValueAttributes::of_lock().expiring_after(ttl_ms), value),
+            Write::Touch(ttl_ms) => kv::Write::Touch(Some(ttl_ms)),
+            Write::Delete => kv::Write::Delete,
+        };
+        let write = Operation::Write(WriteRequest::new(key.clone(), self.options, Preconditions::default()), write);
+        let transaction = Operation::Transaction(Box::new(TransactionRequest {
+            comparisons: vec![(key.clone(), comparison)],
+            then: vec![write, Operation::Get(self.get(key))],
+            otherwise: vec![Operation::Get(self.get(key))],
+            options: self.options,
+            charging,
+        }));
+        let reply = Box::pin(self.service.execute_one(self.caller, transaction, None)).await;
+        let (succeeded, mut results) = reply.result?.into_executed();
+        let read = results.pop().ok_or(ServiceError::UnexpectedOutcome { in_doubt: true })??.into_read()?;
+        Ok((succeeded, stored(&read)))
+    }
+
+    /// Takes a free lock. Only a lock that has neither a holder nor waiters is new data, which needs space.
+    async fn take(&self, key: &Key, free: Comparison, put: Write) -> Result<(bool, Option<Stored>), ServiceError> {
+        let refusal = match self.execute(key, free.clone(), put.clone(), Charging::Charged).await {
+            Err(error @ (ServiceError::Quota(_) | ServiceError::Failed { failure: Failure::DiskFull, .. })) => error,
+            result => return result,
+        };
+        if let Some(held) = self.read(key).await? {
+            return Ok((false, Some(held)));
+        }
+        if self.read(&self.queue).await?.is_none() {
+            return Err(refusal);
+        }
+        // A history records each change of the holder, so these could otherwise fill the disks.
+        if matches!(refusal, ServiceError::Quota(QuotaError::ExceededWithHistory { .. })) {
+            self.service.quotas().check_room_for_touch(self.caller, key).await?;
+        }
+        self.execute(key, free, put, Charging::Exempt).await
     }
 }
 
@@ -72,22 +117,10 @@ impl LockKeys for CallerKeys<'_> {
         comparison: Comparison,
         write: Write,
     ) -> Result<(bool, Option<Stored>), ServiceError> {
-        let write = match write {
-            Write::Put(value, ttl_ms) => kv::Write::Put(ValueAttributes::of_lock().expiring_after(ttl_ms), value),
-            Write::Touch(ttl_ms) => kv::Write::Touch(Some(ttl_ms)),
-            Write::Delete => kv::Write::Delete,
-        };
-        let write = Operation::Write(WriteRequest::new(key.clone(), self.options, Preconditions::default()), write);
-        let transaction = Operation::Transaction(Box::new(TransactionRequest {
-            comparisons: vec![(key.clone(), comparison)],
-            then: vec![write, Operation::Get(self.get(key))],
-            otherwise: vec![Operation::Get(self.get(key))],
-            options: self.options,
-        }));
-        let reply = Box::pin(self.service.execute_one(self.caller, transaction, None)).await;
-        let (succeeded, mut results) = reply.result?.into_executed();
-        let read = results.pop().ok_or(ServiceError::UnexpectedOutcome { in_doubt: true })??.into_read()?;
-        Ok((succeeded, stored(&read)))
+        match write {
+            Write::Put(..) if *key != self.queue => self.take(key, comparison, write).await,
+            _ => self.execute(key, comparison, write, Charging::Exempt).await,
+        }
     }
 
     fn begin_wait(&self) -> impl Send {
@@ -114,14 +147,14 @@ fn stored(read: &ReadResponse<'_>) -> Option<Stored> {
 
 /// Returns the key of a lock's queue. A hash replaces the end of a lock key that leaves no room for the suffix.
 fn queue_key(lock_key: &[u8]) -> Vec<u8> {
-    let room = MAX_KEY_BYTES - QUEUE_SUFFIX.len();
+    let room = MAX_KEY_BYTES - LOCK_QUEUE_SUFFIX.len();
     let mut key = lock_key.to_vec();
     if key.len() > room {
         let hash = URL_SAFE.encode(digest(&SHA256, lock_key));
         key.truncate(room - hash.len());
         key.extend_from_slice(hash.as_bytes());
     }
-    key.extend_from_slice(QUEUE_SUFFIX);
+    key.extend_from_slice(LOCK_QUEUE_SUFFIX);
     key
 }
 

@@ -24,7 +24,8 @@ const FULL_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The approximate size of a change in a history without its key and values, in bytes.
 const CHANGE_OVERHEAD_BYTES: usize = 200;
 
-/// Touches can fill a history up to this multiple of the quota, so that locks and sessions survive a full namespace.
+/// Touches and the handovers of locks can fill a history up to this multiple of the quota, so that sessions and waiters
+/// survive a full namespace.
 const MAX_QUOTAS_WITH_TOUCHES: u64 = 2;
 
 /// Why a write was refused. Nothing was written.

@@ -155,7 +155,7 @@ fn history_marks_large_values_and_counts_toward_the_quota() {
 }
 
 #[test]
-fn lock_is_renewed_in_a_full_namespace_until_its_history_has_twice_the_quota() {
+fn touches_fill_a_history_to_twice_its_quota_and_its_lock_remains() {
     let (_cluster, node) = single_node(&[]);
     expect(200, set(&node, "s/", &json!({"consistency": "strong", "history_ms": 3_600_000, "max_bytes": 100_000})));
     let lock = json!({"key": "s/lock", "holder": "a", "ttl": "1h"});
@@ -174,8 +174,61 @@ fn lock_is_renewed_in_a_full_namespace_until_its_history_has_twice_the_quota() {
     expect_problem(
         507,
         "quota_exceeded",
-        (0..20).map(|_| touch()).find(|response| !response.status.is_success()).unwrap(),
+        (0..40).map(|_| touch()).find(|response| !response.status.is_success()).unwrap(),
     );
+    expect(200, node.send(post("/locks/renew", &lock)));
+    expect(200, node.send(post("/locks/acquire", &lock)));
+    expect(200, node.send(post("/locks/release", &json!({"key": "s/lock", "holder": "a"}))));
+    assert_eq!(summary(&page(&node, &[("key", "s/lock")]).0), ["put s/lock >a", "delete s/lock a>"]);
+}
+
+#[test]
+fn waiter_gets_the_lock_in_a_full_namespace() {
+    let (_cluster, node) = single_node(&[]);
+    for (prefix, history_ms) in [("plain/", json!(null)), ("recorded/", json!(3_600_000))] {
+        let settings = json!({"consistency": "strong", "history_ms": history_ms, "max_bytes": 100_000});
+        expect(200, set(&node, prefix, &settings));
+        let call = |action: &str, key: &str, holder: &str, wait: Option<&str>| {
+            let mut body = json!({"key": format!("{prefix}{key}"), "holder": holder});
+            if let Some(wait) = wait {
+                body["ttl"] = json!("1h");
+                body["wait"] = json!(wait);
+            }
+            node.send(post(&format!("/locks/{action}"), &body))
+        };
+        expect(200, call("acquire", "lock", "a", Some("0s")));
+        let write = |number| node.send(put(&format!("{prefix}{number}"), &"x".repeat(5_000)));
+        expect_problem(507, "quota_exceeded", (0..40).map(write).find(|put| !put.status.is_success()).unwrap());
+        expect_problem(507, "quota_exceeded", call("acquire", "new", "a", Some("0s")));
+        expect_problem(409, "lock_held", call("acquire", "lock", "b", Some("0s")));
+        let queue = format!("{prefix}lock#dunlin-queue");
+        std::thread::scope(|scope| {
+            let waiter = scope.spawn(|| call("acquire", "lock", "b", Some("50s")));
+            wait_for("the waiter", || (node.send(get(&queue)).status == 200 || waiter.is_finished()).then_some(()));
+            expect(200, call("release", "lock", "a", None));
+            expect(200, waiter.join().unwrap());
+        });
+    }
+    let (recorded, _) = page(&node, &[("prefix", "recorded/lock")]);
+    assert_eq!(summary(&recorded), ["put recorded/lock >a", "delete recorded/lock a>", "put recorded/lock >b"]);
+}
+
+#[test]
+fn touch_stores_its_value_once() {
+    let (_cluster, node) = single_node(&[]);
+    expect(200, set(&node, "s/", &json!({"consistency": "strong", "history_ms": 3_600_000})));
+    let value = "x".repeat(50_000);
+    expect(201, node.send(put("s/session", &value)));
+    for _ in 0..10 {
+        expect(200, node.send(post("/txn", &json!({"then": [{"op": "touch", "key": "s/session", "ttl": "1h"}]}))));
+    }
+    let (recorded, _) = page(&node, &[("key", "s/session")]);
+    assert_eq!(summary(&recorded)[1..], vec![format!("put s/session {value}>{value}"); 10]);
+    // The key, its put and the ten touches have one copy each.
+    let used = wait_for("the usage", || {
+        node.get_json("/admin/namespaces")["used_bytes"]["s/"].as_u64().filter(|used| *used >= 600_000)
+    });
+    assert!(used < 650_000, "{used}");
 }
 
 #[test]

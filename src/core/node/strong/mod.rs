@@ -376,10 +376,12 @@ fn check_step(cx: &Context, store: &LocalStore, partition: PartitionId, step: &S
         return Err(Failure::NotReady);
     }
     // The coordinator of a two-phase commit checks the space, because a decided write must be released.
-    if matches!(step, Step::Write { .. } | Step::Execute(_) | Step::Update(_))
-        && step.new_bytes().is_some()
-        && cx.view.lacks_space(partition)
-    {
+    let needs_space = match step {
+        Step::Execute(transaction) => transaction.keys_needing_space().next().is_some(),
+        Step::Write { .. } | Step::Update(_) => step.new_bytes().is_some(),
+        _ => false,
+    };
+    if needs_space && cx.view.lacks_space(partition) {
         return Err(Failure::DiskFull);
     }
     let content = match step {

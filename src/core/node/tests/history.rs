@@ -6,8 +6,8 @@ use super::transactions::run_for;
 use crate::control::{LiveLayouts, View};
 use crate::node::Input;
 use crate::replication::{
-    Command, Failure, HistoryKeys, HistoryPage, HistoryQuery, HistoryStart, Operation, Outcome, RecordStep, Step,
-    StrongOperation, StrongOutcome, TransactionError,
+    Command, Comparison, Failure, HistoryKeys, HistoryPage, HistoryQuery, HistoryStart, KeyOperation, NewContent,
+    Operation, Outcome, RecordStep, Step, StrongOperation, StrongOutcome, Transaction, TransactionError,
 };
 use dunlin_model::base::{KeyPrefix, NodeId, WallTime};
 use dunlin_model::policy::{Policies, PolicyEdit};
@@ -33,10 +33,14 @@ fn history_scene() -> (Scene, [NodeId; 3]) {
 
 /// Gives `node` a view that has the history.
 fn set_view(scene: &mut Scene, node: NodeId, down: &[NodeId]) {
+    let view = view(scene, node, down);
+    scene.feed(node, Input::View(Arc::new(view)));
+}
+
+fn view(scene: &mut Scene, node: NodeId, down: &[NodeId]) -> View {
     let edits = [("namespace/s/".to_owned(), PolicyEdit::Set(r#"{"history_ms": 3600000}"#.into()))];
     let policies = Policies::default().edited(WallTime(1), node, &edits).unwrap();
-    let view = View::clone(&scene.view(node, down)).with_namespaces(&policies);
-    scene.feed(node, Input::View(Arc::new(view)));
+    View::clone(&scene.view(node, down)).with_namespaces(&policies)
 }
 
 fn placed(scene: &Scene, key: &'static str) -> Command {
@@ -153,4 +157,36 @@ fn reader_that_starts_before_a_recovery_fails_only_if_changes_were_discarded() {
         let expected = if has_lost_quorum { Err(TransactionError::HistoryGone.into()) } else { Ok(2) };
         assert_eq!(try_read(&mut scene, a, before, &[]).map(|page| page.changes.len()), expected);
     }
+}
+
+#[test]
+fn full_replicas_renew_a_lock_and_keep_no_copy_of_a_deleted_value() {
+    let (mut scene, nodes @ [a, ..]) = history_scene();
+    let [lock, data] = ["s/p/lock", "s/p/data"].map(|key| placed(&scene, key).key);
+    let execute = |scene: &mut Scene, comparisons, operation| {
+        let transaction = Transaction { comparisons, then: vec![operation], ..Transaction::default() };
+        let request = scene.strong_command(a, StrongOperation::Execute(transaction));
+        run_for(scene, 600, &[]);
+        match scene.outcome(request).unwrap() {
+            Outcome::Strong(StrongOutcome::Executed { succeeded, .. }) => Ok(succeeded),
+            other => Err(other),
+        }
+    };
+    let large = bytes::Bytes::from(vec![0; 1_000]);
+    for (key, value) in [(&lock, "holder".into()), (&data, large.clone())] {
+        let put = KeyOperation::Put(NewContent { value, ..NewContent::default() });
+        assert_eq!(execute(&mut scene, Vec::new(), (key.clone(), put)), Ok(true));
+    }
+    for node in nodes {
+        let view = View { full: nodes.into_iter().collect(), ..view(&mut scene, node, &[]) };
+        scene.feed(node, Input::View(Arc::new(view)));
+    }
+    let disk_full = Err(Outcome::Failed(Failure::DiskFull));
+    for (key, value, expected) in [(&lock, "holder".into(), Ok(true)), (&data, large, disk_full)] {
+        let comparisons = vec![(key.clone(), Comparison::Value(value))];
+        assert_eq!(execute(&mut scene, comparisons, (key.clone(), KeyOperation::Touch(Some(60_000)))), expected);
+    }
+    assert_eq!(execute(&mut scene, Vec::new(), (data, KeyOperation::Delete)), Ok(true));
+    let deleted = read(&mut scene, a, HistoryStart::Oldest, &[]).changes.pop().unwrap().previous.unwrap();
+    assert_eq!((deleted.omitted_bytes, deleted.content.value.len()), (Some(1_000), 0));
 }

@@ -3,10 +3,11 @@
 use super::evaluate::stamp;
 use crate::control::View;
 use crate::replication::{NewContent, NewExpiry, RecordStep, Step};
-use dunlin_model::base::{Key, WallTime};
+use dunlin_model::base::{ClusterVersion, Key, WallTime};
 use dunlin_model::causal::Version;
 use dunlin_model::register::{
-    Attempt, Author, BatchWrite, Change, ChangeKind, KeyChange, RecordedValue, Register, decided_keys, revision_of,
+    Attempt, Author, BatchWrite, Change, ChangeKind, KeyChange, RecordedValue, Register, decided_keys, is_lock_queue,
+    is_lock_renewal, revision_of,
 };
 use dunlin_model::ring::History;
 use smallvec::SmallVec;
@@ -17,6 +18,10 @@ const MAX_UNSTORED_BYTES: usize = 2 << 20;
 /// The changes of one step keep replaced values of this total size in bytes, and only the attributes of further ones. A
 /// transaction can replace 128 MiB, which no register can hold.
 const MAX_PREVIOUS_BYTES: usize = 8 << 20;
+
+/// While the replicas are full, a change keeps a replaced value of at most this many bytes. A delete would otherwise only
+/// move the value into the history, and free nothing.
+const MAX_PREVIOUS_BYTES_WHILE_FULL: usize = 256;
 
 /// The changes that a round records.
 #[derive(Debug)]
@@ -44,14 +49,23 @@ impl Recorder {
 
     /// Notes that the value `previous` has expired at `revision`.
     pub(super) fn on_expiry(&mut self, history: History, key: &Key, previous: &Version, revision: u64) {
-        let previous = Some(self.record_previous(previous));
-        let kind = ChangeKind::Expire;
-        let change =
-            Change { key: key.clone(), kind, revision, time: WallTime(0), author: None, value: None, previous };
+        if is_lock_queue(key, &previous.content) {
+            return;
+        }
+        let change = Change {
+            key: key.clone(),
+            kind: ChangeKind::Expire,
+            revision,
+            time: WallTime(0),
+            author: None,
+            value: None,
+            previous: Some(self.record_previous(previous)),
+            shares_value: false,
+        };
         self.changes.push(((0, revision), history, change));
     }
 
-    /// Notes the writes that `last` stands for, the first of which replaces `previous`. A delete of an absent key is no change.
+    /// Notes the writes that `last` stands for, the first of which replaces `previous`.
     pub(super) fn on_write(
         &mut self,
         history: History,
@@ -64,7 +78,7 @@ impl Recorder {
         for write in if last.writes.is_empty() { only.as_slice() } else { &last.writes } {
             let (revision, content) = write.replaced.clone().unwrap_or_else(|| (last.revision, last.content.clone()));
             let version = KeyChange::new(revision, content).version();
-            if version.is_some() || previous.is_some() {
+            if is_change(key, previous.as_ref(), version.as_ref()) {
                 let change = Change {
                     key: key.clone(),
                     kind: if version.is_some() { ChangeKind::Put } else { ChangeKind::Delete },
@@ -73,6 +87,7 @@ impl Recorder {
                     author: write.author.clone(),
                     value: version.as_ref().map(|version| RecordedValue::new(version, usize::MAX)),
                     previous: previous.as_ref().map(|previous| self.record_previous(previous)),
+                    shares_value: false,
                 };
                 self.changes.push(((write.position, revision), history, change));
             }
@@ -91,10 +106,19 @@ impl Recorder {
         self.previous_bytes = 0;
         self.changes.sort_by_key(|(order, ..)| *order);
         let mut writes = Vec::new();
-        for (_, history, change) in self.changes.drain(..) {
+        for (_, history, mut change) in self.changes.drain(..) {
             let partitioning = view.layout().partitioning;
+            let partition = partitioning.of(&change.key);
+            if view.layouts.newest().cluster_version >= ClusterVersion::V6 {
+                change.share_value();
+            }
+            if let Some(previous) = &mut change.previous
+                && view.lacks_space(partition)
+            {
+                previous.limit(MAX_PREVIOUS_BYTES_WHILE_FULL);
+            }
             let (position, time) = register.history.append(history, now);
-            let key = history.key_of(partitioning, partitioning.of(&change.key), position);
+            let key = history.key_of(partitioning, partition, position);
             // Only a length above 4 GiB fails to serialize.
             let value = rmp_serde::to_vec(&Change { time, ..change }).unwrap_or_default().into_boxed_slice();
             self.unstored_bytes += value.len();
@@ -104,6 +128,15 @@ impl Recorder {
             writes.push((key, KeyChange::new(register.head.revision, Some(content))));
         }
         writes
+    }
+}
+
+/// Returns whether a history records the write that turns `old` into `new`. The writes that only keep a lock and its queue
+/// alive would fill a history and its quota, and tell a reader nothing.
+fn is_change(key: &Key, old: Option<&Version>, new: Option<&Version>) -> bool {
+    match (old, new) {
+        (Some(old), Some(new)) if is_lock_renewal(&old.content, &new.content) => false,
+        _ => old.into_iter().chain(new).any(|version| !is_lock_queue(key, &version.content)),
     }
 }
 

@@ -33,7 +33,8 @@ impl<'a> Records<'a> {
             None => self.request.get(&key).boxed().await?.version,
         };
         let Some(version) = version else { return Ok(None) };
-        let change: Change = rmp_serde::from_slice(&version.content.value).map_err(|_| io.internal_error())?;
+        let mut change: Change = rmp_serde::from_slice(&version.content.value).map_err(|_| io.internal_error())?;
+        change.unshare_value();
         // The retention may have been shortened since the change was stored.
         Ok(Some(change).filter(|change| self.history.expiry_of(change.time) > io.now().wall))
     }

@@ -410,8 +410,7 @@ fn check(request: &Request, transaction: &Transaction) -> Result<(), Failure> {
         return Err(TransactionError::TooManyBytes.into());
     }
     keys.into_iter().try_for_each(|key| request.check_key(key))?;
-    let mut storing = transaction.operations().filter(|(_, operation)| operation.new_bytes().is_some());
-    if storing.any(|(key, _)| view.lacks_space(request.partition_of(key))) {
+    if transaction.keys_needing_space().any(|key| view.lacks_space(request.partition_of(key))) {
         return Err(Failure::DiskFull);
     }
     // The record stores the values that the transaction reads.

@@ -27,6 +27,7 @@ pub fn history_messages() -> Vec<Message> {
         author: author.clone(),
         value: Some(RecordedValue::new(&version, usize::MAX)),
         previous: Some(RecordedValue::new(&version, 0)),
+        shares_value: false,
     };
     let stored = Content { value: rmp_serde::to_vec(&change).unwrap().into(), ..Content::clone(&version.content) };
     let mut register = Register::clone(&vote().accepted.unwrap());
