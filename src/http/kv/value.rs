@@ -192,9 +192,10 @@ async fn put_value(
     if resets_counter {
         let attributes = headers::attributes(&head.headers, ttl)?;
         let received = state.read_body(&head.headers, body, MAX_RESET_BYTES).await?;
+        let idempotency_key = idempotency::key_of(caller, head, &received.value)?;
         let reset = Operation::Write(request, Write::Reset(attributes, received.value.clone()));
         // Boxed so that it does not enlarge the future of other writes.
-        return Ok(write_response(Box::pin(execute(state, caller, head, reset, &received.value)?).await, state));
+        return Ok(write_response(Box::pin(state.service.execute_one(caller, reset, idempotency_key)).await, state));
     }
     Ok(write_response(store_body(state, caller, head, request, ttl, body).await?, state))
 }
@@ -206,17 +207,6 @@ fn write_request(caller: &Caller, head: &Parts, key: Key, options: RequestOption
     // A caller without access must not use the body budget.
     caller.authorize_key(Role::Write, &key)?;
     Ok(WriteRequest::new(key, options, preconditions))
-}
-
-/// Passes a write to the service, with the idempotency key of the request if it has one.
-fn execute<'a, 'c>(
-    state: &'a HttpState,
-    caller: &'c Caller,
-    head: &Parts,
-    write: Operation,
-    body: &[u8],
-) -> Result<impl Future<Output = Reply<kv::Response<'a>>> + use<'a, 'c>, Problem> {
-    Ok(state.service.execute_one(caller, write, idempotency::key_of(caller, head, body)?))
 }
 
 async fn store_body<'a>(
@@ -237,7 +227,7 @@ async fn store_body<'a>(
         return Box::pin(streaming::receive_value(state, &head.headers, body, put, attributes)).await;
     }
     // `received` holds its share of the body budget until the write completes.
-    let received = match state.read_body(&head.headers, body, inline_bytes).await {
+    let mut received = match state.read_body(&head.headers, body, inline_bytes).await {
         Err(problem)
             if problem.code == Code::ValueTooLarge && allows_chunks && state.limits.max_value_bytes > inline_bytes =>
         {
@@ -245,8 +235,9 @@ async fn store_body<'a>(
         }
         received => received?,
     };
-    let put = Operation::Write(request, Write::Put(attributes, received.value.clone()));
-    Ok(execute(state, caller, head, put, &received.value)?.await)
+    let idempotency_key = idempotency::key_of(caller, head, &received.value)?;
+    let put = Write::Put(attributes, std::mem::take(&mut received.value));
+    Ok(state.service.execute_one(caller, Operation::Write(request, put), idempotency_key).await)
 }
 
 /// Change a part of a JSON value
@@ -276,7 +267,7 @@ async fn patch_value(
     let ttl = headers::ttl(&head.headers, ttl)?;
     let received = state.read_body(&head.headers, body, state.limits.max_inline_value_bytes()).await?;
     let patch = Operation::Write(request, Write::Patch(Patch::new(format, received.value.clone())?, ttl));
-    let reply = execute(state, caller, head, patch, &received.value)?.await;
+    let reply = state.service.execute_one(caller, patch, idempotency::key_of(caller, head, &received.value)?).await;
     let mut response = respond(reply, state, KeyResponse::into_response);
     response::set_untrusted(&mut response);
     Ok(response)
@@ -288,7 +279,8 @@ async fn patch_value(
 ))]
 async fn delete_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -> Result<Response, Problem> {
     let request = write_request(caller, head, key, KeyQuery::parse(&DELETE, head.uri.query())?.options)?;
-    Ok(write_response(execute(state, caller, head, Operation::Write(request, Write::Delete), &[])?.await, state))
+    let delete = Operation::Write(request, Write::Delete);
+    Ok(write_response(state.service.execute_one(caller, delete, idempotency::key_of(caller, head, &[])?).await, state))
 }
 
 /// Write a value under a generated key

@@ -10,7 +10,6 @@ use dunlin_core::replication::{Failure, IdempotencyKey, TransactionError};
 use dunlin_model::base::Key;
 use dunlin_runtime::fairness::Permit;
 use futures_util::FutureExt;
-use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 use std::iter::Enumerate;
 use std::task::{Context, Poll};
@@ -23,23 +22,21 @@ const BATCH_CONCURRENCY: usize = 32;
 /// How long an operation of a batch waits for its turn before it fails as overloaded.
 const BATCH_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The operations of one call of [`KeyValueService::execute`].
+/// The operations of one call of [`KeyValueService::execute`] that has several.
 pub(super) struct Execution<'a, 'c, I> {
     service: &'a KeyValueService,
     caller: &'c Caller,
     idempotency_key: Option<IdempotencyKey>,
-    /// Whether there are several operations. A lone one needs neither a permit nor an order.
-    is_batch: bool,
     unstarted: Enumerate<I>,
-    running: SmallVec<[Running<'a, 'c>; 1]>,
-    /// The last write of each key, in a batch with an idempotency key.
+    running: Vec<Running<'a, 'c>>,
+    /// The last write of each key, if there is an idempotency key.
     last_writes: BTreeMap<Key, LastWrite>,
 }
 
 /// An operation in progress.
 struct Running<'a, 'c> {
     index: usize,
-    /// Set in a batch.
+    /// `None` for a transaction.
     key: Option<Key>,
     is_write: bool,
     progress: Progress<'a, 'c>,
@@ -66,9 +63,8 @@ impl<'a: 'c, 'c, I: ExactSizeIterator<Item = Operation>> Execution<'a, 'c, I> {
             service,
             caller,
             idempotency_key,
-            is_batch: operations.len() > 1,
+            running: Vec::with_capacity(operations.len().min(BATCH_CONCURRENCY)),
             unstarted: operations.enumerate(),
-            running: SmallVec::new(),
             last_writes: BTreeMap::new(),
         }
     }
@@ -118,19 +114,13 @@ impl<'a: 'c, 'c, I: ExactSizeIterator<Item = Operation>> Execution<'a, 'c, I> {
 
     fn start(&mut self, index: usize, operation: Operation, waiting: VecDeque<(usize, Operation)>) {
         let is_write = matches!(operation, Operation::Write(..));
-        let mut key = None;
-        let mut permit = None;
-        let progress = if self.is_batch {
-            key = operation.key().cloned();
-            // Unlike `try_acquire`, this does not overtake the operations that are waiting.
-            permit = self.service.batch_permits().acquire(1).now_or_never();
-            match self.next_idempotency_key(&operation) {
-                Err(refusal) => Progress::refused(refusal),
-                Ok(idempotency_key) if permit.is_none() => self.start_with_permit(operation, idempotency_key),
-                Ok(idempotency_key) => Progress::start(self.service, self.caller, operation, idempotency_key),
-            }
-        } else {
-            Progress::start(self.service, self.caller, operation, self.idempotency_key)
+        let key = operation.key().cloned();
+        // Unlike `try_acquire`, this does not overtake the operations that are waiting.
+        let permit = self.service.batch_permits().acquire(1).now_or_never();
+        let progress = match self.next_idempotency_key(&operation) {
+            Err(refusal) => Progress::refused(refusal),
+            Ok(idempotency_key) if permit.is_none() => self.start_with_permit(operation, idempotency_key),
+            Ok(idempotency_key) => Progress::start(self.service, self.caller, operation, idempotency_key),
         };
         self.running.push(Running { index, key, is_write, progress, _permit: permit, waiting });
     }

@@ -6,6 +6,7 @@ use super::error::ServiceError;
 use super::execution::Execution;
 use super::listing::{Listing, ListingNode, ListingPermits};
 use super::preconditions::{EntityTags, Preconditions};
+use super::progress::Progress;
 use super::request::{GetRequest, ListRequest, Operation, RequestOptions};
 use super::response::{ReadResponse, ReadStatus, Reply, Response};
 use super::uuids::UuidGenerator;
@@ -24,7 +25,6 @@ use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::fairness::FairSemaphore;
 use dunlin_runtime::handle::CoreHandle;
 use dunlin_runtime::telemetry::metrics::Metrics;
-use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -153,15 +153,23 @@ impl KeyValueService {
     ///
     /// `on_reply` gets the index and the reply of each operation as soon as it ends, so that it can drop values that
     /// exceed a memory budget.
-    pub fn execute<'a: 'c, 'c>(
+    pub async fn execute<'a>(
         &'a self,
-        caller: &'c Caller,
-        operations: impl ExactSizeIterator<Item = Operation>,
+        caller: &Caller,
+        mut operations: impl ExactSizeIterator<Item = Operation>,
         idempotency_key: Option<IdempotencyKey>,
         mut on_reply: impl FnMut(usize, Reply<Response<'a>>),
-    ) -> impl Future<Output = ()> {
-        let mut execution = Execution::new(self, caller, operations, idempotency_key);
-        poll_fn(move |context| execution.poll(context, &mut on_reply))
+    ) {
+        if operations.len() > 1 {
+            let mut execution = Execution::new(self, caller, operations, idempotency_key);
+            return poll_fn(|context| execution.poll(context, &mut on_reply)).await;
+        }
+        // A lone operation needs neither an order nor a permit of the batches.
+        let mut progress = match operations.next() {
+            Some(operation) => Progress::start(self, caller, operation, idempotency_key),
+            None => return,
+        };
+        poll_fn(|context| progress.poll(context).map(|reply| on_reply(0, reply))).await
     }
 
     /// Calls [`Self::execute`] with a list of one.
@@ -177,11 +185,13 @@ impl KeyValueService {
     }
 
     /// Calls [`Self::execute`] with one get.
-    pub fn get<'a>(&'a self, caller: &Caller, request: GetRequest) -> impl Future<Output = Reply<ReadResponse<'a>>> {
-        self.execute_one(caller, Operation::Get(request), None).map(|reply| {
-            let Reply { result, consistency, condition, explanation } = reply;
-            Reply { result: result.and_then(Response::into_read), consistency, condition, explanation }
-        })
+    pub async fn get(&self, caller: &Caller, request: GetRequest) -> Reply<ReadResponse<'_>> {
+        let mut only = None;
+        let on_reply = |_, Reply { result, consistency, condition, explanation }| {
+            only = Some(Reply { result: result.and_then(Response::into_read), consistency, condition, explanation });
+        };
+        self.execute(caller, std::iter::once(Operation::Get(request)), None, on_reply).await;
+        only.unwrap_or_else(|| ServiceError::UnexpectedOutcome { in_doubt: false }.into())
     }
 
     /// Returns whether `read` shows the state that the `if_none_match` condition names. Unlike the status of the read,

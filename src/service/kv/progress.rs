@@ -63,6 +63,7 @@ impl<'a: 'c, 'c> Progress<'a, 'c> {
     }
 
     /// Must not be called again after it has returned the reply.
+    #[inline]
     pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<Reply<Response<'a>>> {
         match self {
             Progress::Steps(steps) => steps.poll_unpin(context),

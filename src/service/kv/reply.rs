@@ -117,6 +117,7 @@ impl<'a> ReplyBuilder<'a> {
     }
 
     /// Returns the read that gives `reply` a context, if the write has exceeded a sibling limit.
+    #[inline]
     pub(super) fn context_read(&self, reply: &Reply<Response<'a>>) -> Option<ContextRead<'a>> {
         let Err(ServiceError::Failed { failure, .. }) = &reply.result else { return None };
         let Expected::Write { key, options, .. } = &self.expected else { return None };

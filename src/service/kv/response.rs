@@ -128,6 +128,7 @@ impl<T> From<ServiceError> for Reply<T> {
 
 impl<'a> Response<'a> {
     /// Returns the response to a get.
+    #[inline]
     pub fn into_read(self) -> Result<ReadResponse<'a>, ServiceError> {
         match self {
             Response::Read(read) => Ok(read),
