@@ -43,6 +43,9 @@ pub struct Change {
     pub kind: ChangeKind,
     /// The revision of the write. A touch keeps that of the value.
     pub revision: u64,
+    /// True if the write has changed only the expiry.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub touched: bool,
     /// When the write was recorded.
     pub time: Timestamp,
     /// Who has written, such as `user alice`. Absent for an expiry.

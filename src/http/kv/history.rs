@@ -137,6 +137,8 @@ fn change_of(change: &register::Change) -> Change {
             register::ChangeKind::Expire => ChangeKind::Expire,
         },
         revision: change.revision,
+        // Any other write gives the value a new revision (touch rule).
+        touched: change.value.is_some() && change.previous.as_ref().is_some_and(|old| old.revision == change.revision),
         time: Timestamp(change.time),
         caller: change.author.as_ref().map(|author| author.caller.to_string()),
         transaction: change.author.as_ref().map(|author| format!("{:016x}", author.transaction)),
