@@ -10,6 +10,7 @@ import { Badge, Button, Card, Empty, Icon, Loaded, PageHeader } from '../lib/wid
 import { KeyDetail } from './detail.js';
 import { Editor } from './editor.js';
 import { FindForm, searchOf } from './find.js';
+import { PrefixHistory } from './history.js';
 import { DeletePrefix, KeyCount } from './prefix.js';
 import { RangeForm } from './range.js';
 import { folderOf, listKeys, readKey, watch } from './store.js';
@@ -19,7 +20,7 @@ const RECONNECT_MS = 2000;
 /** Returns the folder that contains `key`. */
 const parentOf = (key) => key.slice(0, key.lastIndexOf('/') + 1);
 
-export function KeysPage({ parameters: { prefix = '', key, where, order = '', start, end, reverse }, monitor }) {
+export function KeysPage({ parameters: { prefix = '', key, where, order = '', start, end, reverse, history }, monitor }) {
   // `view` has the parameters of the page that select the listing, and `query` their form for the API.
   const view = { prefix, where, order, start, end, reverse };
   const query = { prefix, start, end, reverse: reverse === 'true', ...searchOf(where, order) };
@@ -67,6 +68,8 @@ export function KeysPage({ parameters: { prefix = '', key, where, order = '', st
     navigate('keys', { ...view, start: '', end: '', key });
   }
   const toggleReverse = () => navigate('keys', { ...view, reverse: !query.reverse, key });
+  const showsHistory = mayList && !key && history === 'true';
+  const toggleHistory = () => navigate('keys', { ...view, history: !showsHistory });
   function find(conditions, field) {
     if (conditions === where && field === order) listing.reload();
     else navigate('keys', { ...view, where: conditions, order: field });
@@ -83,6 +86,7 @@ export function KeysPage({ parameters: { prefix = '', key, where, order = '', st
       <${Button} icon="search" disabled=${!mayList} aria-pressed=${showsForm} onClick=${toggleFind}>Find by value<//>
       <${Button} disabled=${!mayList} aria-pressed=${showsRange} onClick=${toggleRange}>Range<//>
       <${Button} disabled=${!mayList} aria-pressed=${query.reverse} onClick=${toggleReverse}>Reverse<//>
+      <${Button} disabled=${!mayList} aria-pressed=${showsHistory} onClick=${toggleHistory}>History<//>
       ${prefix && !where && !hasBounds && can('write', prefix) && html`
         <${Button} kind="destructive" onClick=${deletePrefix}>Delete prefix<//>`}
       ${prefixesWith('write').length > 0 && html`
@@ -91,13 +95,15 @@ export function KeysPage({ parameters: { prefix = '', key, where, order = '', st
     <//>
     ${showsForm && html`<${FindForm} key=${where + order} where=${where ?? ''} order=${order} onFind=${find} />`}
     ${showsRange && html`<${RangeForm} key=${link('keys', { prefix, start, end })} view=${view} />`}
-    <div class="browser ${key ? 'has-selection' : ''}">
+    <div class="browser ${key || showsHistory ? 'has-selection' : ''}">
       <section class="card key-list" aria-label="Key list">
         <${PrefixBar} view=${view}>
           ${mayList && !where && html`
             <button type="button" class="live ${isLive ? 'on' : ''}" aria-pressed=${!isPaused} title="Live updates"
               onClick=${() => setPaused(!isPaused)}>${isPaused ? 'Paused' : isLive ? 'Live' : 'Connecting'}</button>`}
         <//>
+        ${/[^/]$/.test(prefix) && html`
+          <p><a href=${link('keys', { ...view, key: prefix })}>Open this prefix as a key</a></p>`}
         <${Loaded} resource=${listing}>
           ${(data) => html`
             <${Entries} key=${viewLink} ...${data} view=${view} query=${query} selected=${key} revision=${revision}
@@ -105,13 +111,16 @@ export function KeysPage({ parameters: { prefix = '', key, where, order = '', st
         <//>
       </section>
       <div class="stack selection">
-        ${key
-          ? html`<${KeyDetail} key=${key} entryKey=${key} resource=${selected} nodes=${monitor.data?.nodes}
-              backLink=${viewLink} onChange=${refresh} />`
-          : html`
-            <${Card}>
-              <${Empty} icon="keys" title="No key selected">Select a key to see its value and its replicas.<//>
-            <//>`}
+        ${key && html`
+          <${KeyDetail} key=${key} entryKey=${key} resource=${selected} nodes=${monitor.data?.nodes}
+            backLink=${viewLink} onChange=${refresh} />`}
+        ${showsHistory && html`<${PrefixHistory} prefix=${prefix} revision=${revision} />`}
+        ${!key && !showsHistory && html`
+          <${Card}>
+            <${Empty} icon="keys" title="No key selected">
+              Select a key to see its value and its replicas, or History to find a deleted one.
+            <//>
+          <//>`}
       </div>
     </div>`;
 }
