@@ -50,3 +50,41 @@ def test_total_is_marked_as_outdated_and_counted_again(admin: Console, cluster: 
     expect(keys).to_contain_text("The count of 1 key may be out of date.")
     admin.button("Count again").click()
     expect(keys).to_contain_text("This prefix has 2 keys.")
+
+
+def test_whole_value_is_compared_as_a_number_unless_the_operand_is_quoted(admin: Console, cluster: Cluster) -> None:
+    assert cluster.request("PUT", "/admin/namespaces/scores/", {"type": "counter"}).status < 300
+    ops = [{"op": "increment", "key": f"scores/{score}", "by": score} for score in (3, 7, 20, 100)]
+    cluster.request("POST", "/batch", {"ops": ops})
+    admin.open("keys", prefix="scores/")
+    admin.button("Find by value").click()
+    names = admin.region("Key list").get_by_role("listitem").locator(".mono")
+    for operator, operand, found in (
+        (">", "5", ["100", "20", "7"]),
+        ("≤", " 7.5", ["3", "7"]),
+        (">", '"5"', ["7"]),
+        ("=", "20", ["20"]),
+    ):
+        find(admin, "", operator, operand)
+        expect(names).to_have_text(found)
+    for ambiguous in ("05", ".5", "+5", "1,000"):
+        find(admin, "", ">", ambiguous)
+        expect(admin.page.get_by_label("Operand").and_(admin.page.locator(":invalid"))).to_be_visible()
+        expect(names).to_have_text(["20"])
+
+
+def test_element_and_part_of_a_string_are_told_apart(admin: Console, cluster: Cluster) -> None:
+    cluster.put("tagged/array", {"tags": ["red"]})
+    cluster.put("tagged/string", {"tags": "bored"})
+    cluster.put("tagged/whole-array", '["red"]')
+    cluster.put("tagged/whole-string", '"bored"')
+    admin.open("keys", prefix="tagged/")
+    admin.button("Find by value").click()
+    for field, operator, found in (
+        ("tags", "has element", "array"),
+        ("tags", "contains text", "string"),
+        ("", "has element", "whole-array"),
+        ("#", "contains text", "whole-string"),
+    ):
+        find(admin, field, operator, "red")
+        expect(admin.region("Key list").get_by_role("listitem").locator(".mono")).to_have_text([found])

@@ -19,6 +19,11 @@ const OPERATORS = [
   ['exists', 'exists'],
 ];
 
+const ORDERINGS = ['lt', 'le', 'gt', 'ge'];
+
+/** The `pattern` of the operand of an ordering. It excludes `05`, `.5` and `1,000`, which could be a number or a text. */
+const ORDERED_PATTERN = String.raw`\s*-?(0|[1-9]\d*)(\.\d+)?\s*|(?!\s*[+\-]?[\d,]*\.?\d+\s*$).*`;
+
 const EMPTY_ROW = ['', 'eq', ''];
 
 /** The `where` parameter of the page is a JSON list of `[field, operator, operand]`, as they were typed. */
@@ -41,12 +46,38 @@ function pointerOf(typed) {
   return `/${path.replaceAll('.', '/')}`;
 }
 
+const isNumber = (text) => /^\s*-?\d/.test(text) && isJson(text);
+
+/** Returns the pointer of a row, or undefined if the row compares the whole value as text. */
+function fieldOf([field, operator, operand]) {
+  if (field.trim()) return pointerOf(field).replace(/^#$/, '');
+  return operator === 'has' || (ORDERINGS.includes(operator) && isNumber(operand)) ? '' : undefined;
+}
+
 /** Returns the operand as JSON text. It is copied, because parsing would round integers above 2^53. */
-function operandOf([field, operator, operand]) {
+function operandOf(row) {
+  const [, operator, operand] = row;
   if (operator === 'exists') return 'true';
-  const needsString = operator === 'starts_with' || operator === 'contains';
-  const isLiteral = field.trim() && operator !== 'matches' && isJson(operand) && (!needsString || operand.startsWith('"'));
+  const isText = fieldOf(row) === undefined;
+  const isExact = operator === 'matches' || (isText && !ORDERINGS.includes(operator));
+  const needsString = isText || operator === 'starts_with' || operator === 'contains';
+  const isLiteral = !isExact && isJson(operand) && (!needsString || operand.startsWith('"'));
   return isLiteral ? operand : JSON.stringify(operand);
+}
+
+function conditionOf(row) {
+  const [, operator] = row;
+  const field = fieldOf(row);
+  const pointer = field === undefined ? '' : `"field":${JSON.stringify(field)},`;
+  return `{${pointer}${JSON.stringify(operator === 'has' ? 'contains' : operator)}:${operandOf(row)}}`;
+}
+
+/** The API's `contains` finds a substring or an element. Of the fields that it matches, only an array has a position 0. */
+function typeConditionsOf(row) {
+  const [, operator] = row;
+  const field = fieldOf(row);
+  if (field === undefined || (operator !== 'has' && operator !== 'contains')) return [];
+  return [JSON.stringify({ field: `${field}/0`, exists: operator === 'has' })];
 }
 
 /**
@@ -56,16 +87,12 @@ function operandOf([field, operator, operand]) {
 export function searchOf(where, order) {
   if (!where) return {};
   const rows = withoutBlanks(rowsOf(where));
-  const conditions = rows.map((row) => {
-    const [field, operator] = row;
-    const pointer = field.trim() && `"field":${JSON.stringify(pointerOf(field))},`;
-    // The API's `contains` looks for a substring or an element, depending on the types.
-    return `{${pointer}${JSON.stringify(operator === 'has' ? 'contains' : operator)}:${operandOf(row)}}`;
-  });
+  // The rows come first, because errors refer to a condition by its position.
+  const conditions = [...rows.map(conditionOf), ...rows.flatMap(typeConditionsOf)];
   return {
     conditions: `[${conditions.join(',')}]`,
     orderBy: order ? pointerOf(toText(order) ?? '') : undefined,
-    numeral: rows.map(operandOf).find((operand) => /^\s*-?\d/.test(operand)),
+    numeral: rows.map(operandOf).find(isNumber),
   };
 }
 
@@ -86,7 +113,8 @@ export function FindForm({ where, order, onFind }) {
             onInput=${setter(row, 0)} />
           <${Select} aria-label="Operator" options=${OPERATORS} value=${operator} onInput=${setter(row, 1)} />
           <input aria-label="Operand" placeholder="Value" disabled=${operator === 'exists'} value=${operand}
-            onInput=${setter(row, 2)} />
+            pattern=${ORDERINGS.includes(operator) ? ORDERED_PATTERN : '.*'}
+            title="Write a number as in 1500 or 0.5, and a string of digits in quotes." onInput=${setter(row, 2)} />
           <${Button} kind="quiet" icon="close" label="Remove condition" disabled=${rows.length === 1}
             onClick=${() => setRows(rows.toSpliced(row, 1))} />
         </div>`)}
@@ -95,7 +123,7 @@ export function FindForm({ where, order, onFind }) {
       <div class="actions">
         <${Button} type="submit" kind="primary">Find<//>
         <${Button} icon="plus" onClick=${() => setRows([...rows, EMPTY_ROW])}>Condition<//>
-        <small>In a field, <code>18</code> is a number and <code>"18"</code> is a string.</small>
+        <small>In a field, or after ${'<'} or ${'>'}, <code>18</code> is a number and <code>"18"</code> is a string.</small>
       </div>
     </form>`;
 }
