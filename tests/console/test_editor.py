@@ -131,3 +131,58 @@ def test_editor_closes_when_the_session_ends(console: Console, cluster: Cluster)
     assert cluster.request("DELETE", "/admin/users/leaver").status == 204
     expect(console.page.get_by_label("User name")).to_be_focused()
     expect(console.dialog).to_have_count(0)
+
+
+def test_key_that_expires_during_an_edit_does_not_become_permanent(admin: Console, cluster: Cluster) -> None:
+    def about_to_expire(route: Route) -> None:
+        response = route.fetch()
+        entry = response.json()
+        for sibling in entry["siblings"]:
+            sibling["expires_at"] = sibling["modified"]
+        route.fulfill(response=response, json=entry)
+
+    # A short TTL could pass before the editor is open, so the page only sees one, and a touch ends the real one.
+    admin.page.route(re.compile("/kv/[^?]*expiring$"), about_to_expire)
+    for key in ("expiring", "strong/expiring"):
+        cluster.put(key, "old", {"Dunlin-TTL": "1h"})
+        edit(admin, key, "new")
+        cluster.request("POST", "/txn", {"then": [{"op": "touch", "key": key, "ttl": "1ms"}]})
+        wait_until(lambda key=key: cluster.get(key).status == 404)
+        admin.button("Save").click()
+        expect(admin.dialog).to_contain_text("The key has expired.")
+        admin.button("Overwrite").click()
+        expect(admin.dialog.get_by_label("Expires in")).to_be_focused()
+        assert cluster.get(key).status == 404
+        admin.dialog.get_by_label("Expires in").fill("1h")
+        admin.submit("Overwrite")
+        saved = cluster.get(key)
+        assert (saved.body, "Dunlin-Expires-At" in saved.headers) == (b"new", True)
+    admin.page.unroute_all(behavior="ignoreErrors")
+
+
+def test_edit_of_a_sibling_shows_the_others_that_it_discards(admin: Console, cluster: Cluster) -> None:
+    cluster.put_siblings("merged", "green", "black")
+    admin.open("keys", key="merged")
+    admin.button("Edit", admin.page.get_by_role("article").filter(has_text="green")).click()
+    expect(admin.dialog).to_contain_text("Saving also discards 1 other sibling")
+    expect(admin.dialog.locator("pre")).to_have_text(["black"])
+    admin.dialog.get_by_label("Value").fill("green and black")
+    admin.submit("Save")
+    assert cluster.get("merged").body == b"green and black"
+
+
+def test_replacing_a_file_replaces_its_name(admin: Console, cluster: Cluster) -> None:
+    cases = [
+        ('attachment; filename="old.pdf"', "new 1.txt", 'attachment; filename="new 1.txt"'),
+        ("inline; FILENAME*=UTF-8''old.pdf", 'é";.txt', "inline; filename*=UTF-8''%C3%A9%22%3B.txt"),
+        ("attachment", "new.txt", "attachment"),
+    ]
+    for number, (before, name, after) in enumerate(cases):
+        key = f"named/{number}"
+        cluster.put(key, b"\0", {"Content-Disposition": before})
+        admin.open("keys", key=key)
+        expect(admin.page.get_by_role("heading", name=key, exact=True)).to_be_visible()
+        admin.button("Replace").click()
+        choose_file(admin, name)
+        admin.submit("Save")
+        assert cluster.get(key).headers["Content-Disposition"] == after

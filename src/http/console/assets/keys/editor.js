@@ -1,9 +1,10 @@
 // The dialog that creates, edits or uploads a value. Every write is conditional, so it cannot overwrite a change that
 // the user has not seen.
 
-import { fromDisplay, fromText, toDisplay } from '../lib/bytes.js';
+import { serverNow } from '../lib/api.js';
+import { fromDisplay, fromText, toDisplay, toPercent } from '../lib/bytes.js';
 import { Dialog, toast } from '../lib/dialogs.js';
-import { DURATION_PATTERN, relative } from '../lib/format.js';
+import { counted, DURATION_PATTERN, relative } from '../lib/format.js';
 import { indented, isJson, isObjectOrArray } from '../lib/json.js';
 import { html, useEffect, useMemo, useRef, useResource, useState } from '../lib/view.js';
 import { Button, Choice, Field, Notice } from '../lib/widgets.js';
@@ -15,6 +16,9 @@ const LINE_END = /\r\n?|\n/g;
 /** The time to compare two texts grows with the square of the number of added and removed lines. */
 const MAX_CHANGED_LINES = 2000;
 
+/** How far `serverNow` can be behind. */
+const CLOCK_ERROR_MS = 2000;
+
 /**
  * `entry` is the result of `readKey`, and `sibling` the value to start from. Without them, the dialog creates a key
  * below `prefix`. `source` is `Text` or `File`.
@@ -22,7 +26,7 @@ const MAX_CHANGED_LINES = 2000;
 export function Editor({ entry, sibling, prefix, source: initialSource = 'Text', onSaved }) {
   const original = sibling ? editableText(sibling) : '';
   const [source, setSource] = useState(original === null ? 'File' : initialSource);
-  // The state of the key that the last attempt found instead of the expected one.
+  // The state of the key that the last attempt found instead of the expected one, and the `lastSeen` of that attempt.
   const [conflict, setConflict] = useState(null);
   const [progress, setProgress] = useState(null);
   const [isGenerated, setGenerated] = useState(false);
@@ -32,18 +36,19 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
   useEffect(() => () => cancellation.abort(), []);
   // The value whose expiry and attributes stay. After a conflict, those of `sibling` are outdated.
   const replaced = conflict ? (conflict.siblings.find(({ id }) => id === sibling?.id) ?? conflict.siblings[0]) : sibling;
+  const lastSeen = replaced ?? conflict?.lastSeen;
+  // The key has lost its value, and with it the expiry that a write could keep.
+  const needsExpiry = Boolean(!replaced && lastSeen?.expires_at);
 
   async function save(fields) {
     let key = entry?.key ?? fromDisplay(fields.key);
     const { blob, contentType } = source === 'File' ? fileOf(fields) : textOf(fields, original);
-    // The text or file that replaces an encoded value is not encoded.
-    const { 'content-encoding': _, ...stored } = (replaced ?? sibling)?.headers ?? {};
     const options = {
       contentType,
       ttl: fields.ttl || undefined,
       original: replaced,
-      metadata: (replaced ?? sibling)?.metadata,
-      stored,
+      metadata: lastSeen?.metadata,
+      stored: headersAfter(lastSeen, fields.file),
       signal: cancellation.signal,
       onProgress: setProgress,
     };
@@ -52,7 +57,7 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
       else await writeKey(key, conflict?.key === key ? conflict : entry, blob, options);
     } catch (error) {
       if (error.status === 412) {
-        setConflict(await readKey(key));
+        setConflict({ ...(await readKey(key)), lastSeen });
         throw new Error(`Nothing was saved, because the key ${entry || conflict ? 'has changed' : 'already exists'}.`);
       }
       if (error.code !== 'wrong_type') throw error;
@@ -107,7 +112,7 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
         </div>`}
       <div hidden=${source !== 'Text'}>
         <${Field} label="Value" hint=${isInCounters && 'The keys with this prefix are counters. Enter a whole number.'}>
-          <textarea name="text" rows=${conflict ? 6 : 12} spellcheck=${false} autofocus=${Boolean(entry)}
+          <textarea name="text" rows=${conflict || entry?.siblings.length > 1 ? 6 : 12} spellcheck=${false} autofocus=${Boolean(entry)}
             defaultValue=${original ?? ''} />
         <//>
       </div>
@@ -115,12 +120,13 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
       <div class="field-row">
         <${Field} key=${source} label="Content type" name="contentType" placeholder="Automatic" maxlength="255"
           defaultValue=${source === 'Text' ? sibling?.content_type : undefined} />
-        <${Field} label="Expires in" name="ttl" pattern="${DURATION_PATTERN}|none"
-          placeholder=${keptExpiry ?? 'Namespace default'}
+        <${Field} label="Expires in" name="ttl" pattern="${DURATION_PATTERN}|none" required=${needsExpiry}
+          placeholder=${needsExpiry ? 'Required' : (keptExpiry ?? 'Namespace default')}
           hint="For example 30s, 10m, 7d or none." />
       </div>
       ${progress !== null && html`<progress aria-label="Upload" value=${progress} />`}
       ${conflict && html`<${Conflict} current=${conflict} />`}
+      ${!conflict && entry?.siblings.length > 1 && html`<${OtherSiblings} entry=${entry} edited=${sibling} />`}
     <//>`;
 }
 
@@ -133,13 +139,43 @@ async function createCounter(key, { text, ttl }) {
 
 const editableText = (sibling) => (encodingOf(sibling) ? null : asText(sibling.bytes));
 
-const Conflict = ({ current: { key, siblings } }) => html`
-  <${Notice} tone="warning">
-    ${siblings.length
-      ? 'The key now contains the following. Overwrite replaces it with your value, and keeps its expiry and metadata.'
-      : 'The key was deleted. Overwrite creates it again.'}
-  <//>
-  ${siblings.map((sibling) => html`<${Value} key=${sibling.id} entryKey=${key} sibling=${sibling} />`)}`;
+/** Returns the stored headers for the text or `file` that replaces `sibling`. */
+function headersAfter(sibling, file) {
+  const headers = { ...sibling?.headers };
+  // The new text or file is not encoded.
+  delete headers['content-encoding'];
+  const [, type] = /^([^;]*);.*\bfilename\*?\s*=/i.exec(headers['content-disposition'] ?? '') ?? [];
+  if (file && type) {
+    // A header is ASCII, so other names need the encoding of RFC 8187.
+    const isPlain = /^[\w .()-]+$/.test(file.name);
+    const name = isPlain ? `filename="${file.name}"` : `filename*=UTF-8''${toPercent(fromText(file.name))}`;
+    headers['content-disposition'] = `${type}; ${name}`;
+  }
+  return headers;
+}
+
+/** Shows the values that saving discards, below a warning. */
+const Discarded = ({ entryKey, siblings, children }) => html`
+  <${Notice} tone="warning">${children}<//>
+  ${siblings.map((sibling) => html`<${Value} key=${sibling.id} entryKey=${entryKey} sibling=${sibling} />`)}`;
+
+function OtherSiblings({ entry: { key, siblings }, edited }) {
+  const others = siblings.filter((sibling) => sibling !== edited);
+  return html`
+    <${Discarded} entryKey=${key} siblings=${others}>
+      Saving also discards ${counted(others.length, 'other sibling')}, shown below. Copy what you want to keep.
+    <//>`;
+}
+
+function Conflict({ current: { key, siblings, lastSeen } }) {
+  let text = 'The key now contains the following. Overwrite replaces it with your value, and keeps its expiry and metadata.';
+  if (siblings.length === 0) {
+    const hasExpired = Date.parse(lastSeen?.expires_at) <= serverNow() + CLOCK_ERROR_MS;
+    text = `The key ${hasExpired ? 'has expired' : 'was deleted or has expired'}. Overwrite creates it again.`;
+    if (lastSeen?.expires_at) text += ' First enter when it expires, or none to keep it forever.';
+  }
+  return html`<${Discarded} entryKey=${key} siblings=${siblings}>${text}<//>`;
+}
 
 function indent(event) {
   const area = event.currentTarget.form.elements.text;
