@@ -32,7 +32,10 @@ def test_errors_use_the_words_of_the_form(admin: Console) -> None:
     admin.button("New namespace").click()
     admin.dialog.get_by_label("Key prefix").fill("refused/")
     for label, text, message in (
-        ("Default TTL", "0s", "The TTL in milliseconds must be"),
+        ("Default TTL", "0s", "The TTL must be more than 0 and at most 100 years, or"),
+        ("Default TTL", "9999999999999y", "The TTL is too long."),
+        ("History", "5ms", "The history must be at least 1 second and at most 100 years."),
+        ("Quota in bytes", "9" * 30, "A number is too large."),
         ("Indexes", "city", "Index 1: "),
         ("Partition segments", "99", "Partition segments must be"),
     ):
@@ -50,3 +53,29 @@ def test_buttons_of_a_wide_table_stay_in_view(admin: Console, cluster: Cluster) 
     for width in (1280, 900):
         admin.page.set_viewport_size({"width": width, "height": 900})
         expect(remove).to_be_in_viewport(ratio=1)
+
+
+def test_errors_of_a_write_use_the_words_of_the_form(admin: Console, cluster: Cluster) -> None:
+    assert cluster.request("PUT", "/admin/namespaces/max_bytes/", {"max_bytes": 1}).status < 300
+    admin.open("keys", prefix="max_bytes/")
+    admin.button("New key").click()
+    admin.dialog.get_by_label("Key", exact=True).fill("max_bytes/a")
+    admin.dialog.get_by_label("Value").fill("too much")
+    for expiry, message in (
+        ("101y", "The expiry must be more than 0 and at most 100 years."),
+        ("", 'of the namespace "max_bytes/"; delete keys or raise the quota.'),
+    ):
+        admin.dialog.get_by_label("Expires in").fill(expiry)
+        admin.button("Save").click()
+        expect(admin.dialog.get_by_role("alert")).to_contain_text(message)
+
+
+def test_revoke_dialog_describes_the_token(admin: Console, cluster: Cluster) -> None:
+    request = {"grants": [{"role": "read", "prefix": "reports/"}], "note": "nightly export"}
+    token = cluster.request("POST", "/admin/tokens", request).json()["token"]
+    admin.open("access")
+    admin.button("Revoke", admin.row("Tokens", "nightly export")).click()
+    for text in ("nightly export", "read: reports/", "node admin token", "Never"):
+        expect(admin.dialog).to_contain_text(text)
+    admin.submit("Revoke")
+    assert cluster.request("GET", "/whoami", headers={"Authorization": f"Bearer {token}"}).status == 401

@@ -184,7 +184,7 @@ def test_search_is_ordered_by_an_indexed_field(admin: Console, cluster: Cluster)
     admin.button("Find by value").click()
     admin.page.get_by_label("Order by").fill("score")
     admin.button("Find").click()
-    expect(admin.region("Key list").get_by_role("alert")).to_contain_text("--index")
+    expect(admin.region("Key list").get_by_role("alert")).to_contain_text("to the indexes on the Namespaces page")
     assert cluster.request("PUT", "/admin/namespaces/ranked/", {"indexes": ["/score"]}).status < 300
     admin.button("Reverse").click()
     expect_names(admin, "b", "a", "c")

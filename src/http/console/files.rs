@@ -33,6 +33,7 @@ const FILES: &[(&str, &str)] = embed![
     "lib/route.js",
     "lib/view.js",
     "lib/widgets.js",
+    "lib/wording.js",
     "overview/charts.js",
     "overview/events.js",
     "overview/health.js",

@@ -5,7 +5,7 @@ import { fromPercent, fromTypedPrefix, toDisplay, toPercent, toTypedPrefix } fro
 import { confirm, Dialog, openDialog, showSecret, toast } from '../lib/dialogs.js';
 import { DURATION_PATTERN, parseDuration } from '../lib/format.js';
 import { html, useResource, useState } from '../lib/view.js';
-import { Badge, Button, Card, Empty, Field, Loaded, Notice, PageHeader, Select, Table, Time } from '../lib/widgets.js';
+import { Badge, Button, Card, Empty, Facts, Field, Loaded, Notice, PageHeader, Select, Table, Time } from '../lib/widgets.js';
 
 const REFRESH_MS = 5000;
 
@@ -28,12 +28,16 @@ const Grants = ({ grants }) =>
   <${Badge} tone=${role === 'admin' ? 'info' : ''}>${role}${prefix && `: ${toDisplay(fromPercent(prefix))}`}<//>${' '}`,
   );
 
-/** `name` is the name that `/whoami` returns for these credentials. */
-function confirmRemoval({ action, name, path, resource }) {
+/** `name` is the name that `/whoami` returns for these credentials, and `facts` describe them. */
+function confirmRemoval({ action, name, facts, path, resource }) {
   const own = isCaller(name) ? ', including this console' : '';
   confirm({
     title: `${action} ${name}?`,
-    text: `Clients that use these credentials will be rejected${own}. This cannot be undone.`,
+    text: html`
+      <div class="stack">
+        <${Facts} items=${facts} />
+        <p>Clients that use these credentials will be rejected${own}. This cannot be undone.</p>
+      </div>`,
     action,
     async run() {
       await send('DELETE', path);
@@ -47,10 +51,11 @@ function Users() {
   const resource = useResource(() => get('admin/users'), [], REFRESH_MS);
   const edit = (user) =>
     openDialog(html`<${UserForm} user=${user} all=${resource.data?.users ?? []} onSaved=${resource.reload} />`);
-  const remove = ({ name }) =>
+  const remove = ({ name, grants }) =>
     confirmRemoval({
       action: 'Remove',
       name: `user ${name}`,
+      facts: { Roles: html`<${Grants} grants=${grants} />` },
       path: `admin/users/${encodeURIComponent(name)}`,
       resource,
     });
@@ -77,8 +82,11 @@ function Users() {
 function Tokens() {
   const resource = useResource(() => get('admin/tokens'), [], REFRESH_MS);
   const create = () => openDialog(html`<${TokenForm} onSaved=${resource.reload} />`);
-  const revoke = ({ id }) =>
-    confirmRemoval({ action: 'Revoke', name: `token ${id}`, path: `admin/tokens/${id}`, resource });
+  function revoke(token) {
+    const labels = ['Note', 'Roles', 'Created', 'Created by', 'Expires'];
+    const facts = Object.fromEntries(labels.map((label) => [label, columns[label](token)]));
+    confirmRemoval({ action: 'Revoke', name: `token ${token.id}`, facts, path: `admin/tokens/${token.id}`, resource });
+  }
   const columns = {
     Id: ({ id }) =>
       html`<span class="mono">${id}</span>${isCaller(`token ${id}`) && html`<span class="muted"> (you)</span>`}`,

@@ -2,6 +2,7 @@
 
 import { fromPercent, fromText } from './bytes.js';
 import { Store } from './view.js';
+import { reworded } from './wording.js';
 
 const BASE = new URL('..', location.href).href;
 const DEFAULT_TIMEOUT_MS = 60_000;
@@ -17,32 +18,12 @@ let clockOffsetMs = 0;
 /** The id in the first response. The page uses no other cluster until it is reloaded. */
 let clusterId = null;
 
-/** The words of the forms for the API's names, with which the node starts its messages. */
-const FIELD_NAMES = new Map([
-  ['capacity', 'the weight'],
-  ['content_type', 'the content type'],
-  ['history_ms', 'the history in milliseconds'],
-  ['max_bytes', 'the quota'],
-  ['order_by', 'sorting'],
-  ['partition_segments', 'partition segments'],
-  ['ttl', 'the expiry'],
-  ['ttl_ms', 'the TTL in milliseconds'],
-]);
-
-const withFieldNames = (message) =>
-  message
-    .replace(/^where\[(\d+)\][.\w]*/, (_, index) => `condition ${Number(index) + 1}`)
-    .replace(/^indexes\[(\d+)\]/, (_, index) => `index ${Number(index) + 1}`)
-    .replace(/^r and w /, 'the read and write quorums ')
-    .replace(/^the setting blind_writes /, 'the setting for plain writes ')
-    .replace(/^\w+/, (name) => FIELD_NAMES.get(name) ?? name);
-
-/** An error response. `status` is 0 if the node did not respond. */
+/** An error response. `status` is 0 if the node did not respond. With `isInDoubt`, a write may have been applied. */
 export class ApiError extends Error {
-  constructor({ status = 0, code, detail, title }) {
-    const message = withFieldNames(detail || title || `the server responded with status ${status}`);
+  constructor({ status = 0, code, detail, title, in_doubt: isInDoubt = status === 0 }) {
+    const message = reworded(detail || title || `the server responded with status ${status}`);
     super(message[0].toUpperCase() + message.slice(1).replace(/\.?$/, '.'));
-    Object.assign(this, { status, code });
+    Object.assign(this, { status, code, isInDoubt });
   }
 }
 

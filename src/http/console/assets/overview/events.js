@@ -4,6 +4,7 @@ import { can, get } from '../lib/api.js';
 import { dateAndTime } from '../lib/format.js';
 import { html, useResource } from '../lib/view.js';
 import { Card, Empty, Icon, Loaded, Time } from '../lib/widgets.js';
+import { reworded } from '../lib/wording.js';
 
 const REFRESH_MS = 2000;
 
@@ -34,6 +35,6 @@ function Entry({ time, kind, message }) {
   const tone = Object.keys(TONES).find((name) => TONES[name].includes(kind)) ?? 'info';
   return html`
     <li class=${tone}>
-      <${Icon} name=${tone} /><span>${message}</span><small><${Time} value=${time} /> · ${dateAndTime(time)}</small>
+      <${Icon} name=${tone} /><span>${reworded(message)}</span><small><${Time} value=${time} /> · ${dateAndTime(time)}</small>
     </li>`;
 }

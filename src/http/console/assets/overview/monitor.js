@@ -3,6 +3,7 @@
 import { can, get } from '../lib/api.js';
 import { byName } from '../lib/format.js';
 import { useResource } from '../lib/view.js';
+import { setMembers } from '../lib/wording.js';
 import { extend, ratesBetween, sum } from './history.js';
 
 const POLL_MS = 1000;
@@ -34,6 +35,7 @@ async function poll(previous) {
   for (const name of ring.partitions.flatMap((row) => row.primaries)) owned.set(name, (owned.get(name) ?? 0) + 1);
   const hints = reports.nodes.flatMap((report) => report.hints);
   const members = cluster.members.toSorted(byName);
+  setMembers(members);
   const nodes = members.map((member, index) => {
     const report = reports.nodes.find(({ id }) => id === member.id);
     const before = previous?.nodes.find(({ id }) => id === member.id);
