@@ -314,3 +314,30 @@ def test_failed_deletion_of_a_prefix_is_reported_and_continued(admin: Console, c
     assert cluster.get("failing/b").status == 200
     admin.submit("Delete")
     expect(admin.region("Key list")).to_contain_text("No keys")
+
+
+def test_deletion_of_a_prefix_counts_the_keys_whose_deletes_timed_out(admin: Console, cluster: Cluster) -> None:
+    def time_out(route: Route) -> None:
+        """Applies all deletes but the last, and confirms none."""
+        ops = route.request.post_data_json["ops"]
+        response = route.fetch(post_data={"ops": ops[:-1]})
+        result = {"status": 504, "problem": {"code": "outcome_unknown", "detail": "timed out", "in_doubt": True}}
+        route.fulfill(response=response, json={"results": [result] * len(ops)})
+
+    def lose_response(route: Route) -> None:
+        route.fetch(post_data={"ops": route.request.post_data_json["ops"][:-1]})
+        route.abort()
+
+    for fault in (time_out, lose_response):
+        prefix = f"{fault.__name__}/"
+        for name in "abc":
+            cluster.put(prefix + name, "value")
+        admin.page.route(re.compile("/batch"), fault, times=1)
+        admin.open("keys", prefix=prefix)
+        expect_names(admin, *"abc")
+        admin.button("Delete prefix").click()
+        admin.button("Delete", admin.dialog).click()
+        expect(admin.dialog.get_by_role("alert")).to_contain_text("The deletion failed after up to 3 keys.")
+        expect(admin.dialog).to_contain_text("This prefix has 1 key.")
+        admin.submit("Delete")
+        expect(admin.page.get_by_text("Deleted 3 keys")).to_be_visible()

@@ -17,6 +17,7 @@ function useCount(query, isActive) {
     if (!isActive) return undefined;
     const controller = new AbortController();
     let count = 0;
+    setState({ count });
     (async () => {
       for await (const keys of pageCounts(query)) {
         if (controller.signal.aborted) return;
@@ -56,38 +57,51 @@ function Total({ query, revision, since }) {
 
 /** Closing the dialog stops the deletion. After a failure, submitting it again continues. */
 export function DeletePrefix({ prefix, onChange }) {
-  const [deleted, setDeleted] = useState(null);
+  // `{deleted, all}` while the deletion runs.
+  const [progress, setProgress] = useState(null);
+  // A delete that has timed out may have been applied, so its key is in doubt until a listing shows whether it remains.
+  const [tally] = useState(() => ({ deleted: 0, inDoubt: new Set() }));
   const [controller] = useState(() => new AbortController());
-  const total = useCount({ prefix }, deleted === null);
+  const total = useCount({ prefix }, progress === null);
   useEffect(() => () => controller.abort(), []);
 
+  const outcome = () => (tally.inDoubt.size ? 'up to ' : '') + counted(tally.deleted + tally.inDoubt.size, 'key');
+  async function deleteAll() {
+    let deleted = 0;
+    const report = () => setProgress({ deleted, all: total.isComplete && Math.max(total.count, deleted) });
+    report();
+    for await (const keys of keyPages(prefix, DELETE_BATCH_KEYS, controller.signal)) {
+      const failures = await deleteKeys(keys);
+      const failed = new Set(failures.map(({ key }) => key));
+      for (const key of keys) if (!failed.has(key)) tally.inDoubt.delete(key);
+      for (const { key, error } of failures) if (error.isInDoubt) tally.inDoubt.add(key);
+      deleted += keys.length - failures.length;
+      tally.deleted += keys.length - failures.length;
+      report();
+      if (failures.length) throw failures[0].error;
+    }
+  }
   async function run() {
-    let count = deleted ?? 0;
-    setDeleted(count);
     try {
-      for await (const keys of keyPages(prefix, DELETE_BATCH_KEYS, controller.signal)) {
-        const errors = await deleteKeys(keys);
-        count += keys.length - errors.length;
-        setDeleted(count);
-        if (errors.length) throw errors[0];
-      }
+      await deleteAll();
     } catch (error) {
-      throw new Error(`The deletion failed after ${counted(count, 'key')}. ${error.message}`);
+      setProgress(null);
+      throw new Error(`The deletion failed after ${outcome()}. ${error.message}`);
     } finally {
       onChange();
     }
-    if (controller.signal.aborted) toast(`Stopped after deleting ${counted(count, 'key')}`, 'warning');
-    else toast(`Deleted ${counted(count, 'key')}`);
+    if (controller.signal.aborted) toast(`Stopped after deleting ${outcome()}`, 'warning');
+    else toast(`Deleted ${counted(tally.deleted + tally.inDoubt.size, 'key')}`);
   }
-  const all = total.isComplete ? Math.max(total.count, deleted) : undefined;
+  const { deleted, all } = progress ?? {};
   return html`
     <${Dialog} title="Delete this prefix?" action="Delete" kind="danger" stopLabel="Stop" onSubmit=${run}>
       <p>All keys that start with <code>${toDisplay(prefix)}</code> will be deleted. This cannot be undone.</p>
       ${!prefix.endsWith('/') && html`
         <${Notice} tone="warning">The prefix does not end with a slash, so it also covers longer names.<//>`}
       <p role="status">
-        ${deleted === null ? describe(total) : `Deleted ${number(deleted)} ${all ? `of ${number(all)}` : 'so far'}.`}
+        ${progress ? `Deleted ${number(deleted)} ${all ? `of ${number(all)}` : 'so far'}.` : describe(total)}
       </p>
-      ${deleted !== null && html`<progress aria-label="Deletion" ...${all && { value: deleted / all }} />`}
+      ${progress && html`<progress aria-label="Deletion" ...${all && { value: deleted / all }} />`}
     <//>`;
 }

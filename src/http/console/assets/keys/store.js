@@ -245,14 +245,19 @@ export async function* keyPages(prefix, limit, signal) {
   }
 }
 
-/** Deletes all values of `keys`. Returns an error for each key that may remain. */
+/** Deletes all values of `keys`. Returns `{key, error}` for each key that may remain. */
 export async function deleteKeys(keys) {
   if (keys.length === 0) return [];
   // Because of the condition, every setting of `blind_writes` allows the deletes. 412 means that the key is gone.
   const ops = keys.map((key) => ({ op: 'delete', key_b64: btoa(key), if_match: '*' }));
-  const { results } = await send('POST', `batch?timeout=${BULK_TIMEOUT}`, { ops });
-  const failed = results.filter(({ status }) => status >= 300 && status !== 412);
-  return failed.map(({ problem, status }) => new ApiError({ ...problem, status }));
+  try {
+    const { results } = await send('POST', `batch?timeout=${BULK_TIMEOUT}`, { ops });
+    return results.flatMap(({ problem, status }, index) =>
+      status < 300 || status === 412 ? [] : [{ key: keys[index], error: new ApiError({ ...problem, status }) }],
+    );
+  } catch (error) {
+    return keys.map((key) => ({ key, error }));
+  }
 }
 
 /**
