@@ -238,6 +238,14 @@ fn risk(plan: &ChangePlan) -> String {
             "\naccording to this node, every partition has enough complete replicas without the dead nodes\n",
         );
     }
+    for node in plan.nodes.iter().filter(|node| node.dead && node.up) {
+        let _ = writeln!(
+            text,
+            "\nSTILL UP: {} is declared dead, so it hands over no data and can never return; to remove it safely, run \
+             `dunlin cluster abort` and stage the change without --dead",
+            node.name
+        );
+    }
     text
 }
 
@@ -358,6 +366,10 @@ mod tests {
                 "WARNING: 1 node cannot hold 2 replicas",
             ],
         );
+        let plan =
+            ChangePlan::of(&layout, &staged.plan(&layout).unwrap(), &Estimates { down: &[NodeId(1)], ..one_disk });
+        let text = plan_table(&plan);
+        assert!(text.contains("STILL UP: b is declared dead") && !text.contains("STILL UP: a"), "{text}");
     }
 
     #[test]

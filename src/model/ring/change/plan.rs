@@ -96,6 +96,10 @@ pub struct NodePlan {
     pub capacity: u32,
     /// Whether the change declares the node dead.
     pub dead: bool,
+    /// Whether the node is reachable.
+    #[serde(default)]
+    #[schema(required)]
+    pub up: bool,
     /// The node's partitions, or `None` for a layout that does not contain it.
     #[schema(inline)]
     pub ownership: BeforeAfter<Option<Ownership>>,
@@ -283,6 +287,7 @@ fn node_plans(transition: &Transition<'_>, failures: &FailureAnalysis, estimates
         zone: node.zone.clone(),
         capacity: node.capacity,
         dead: to.dead.contains(&id),
+        up: !estimates.down.contains(&id),
         ownership: BeforeAfter { before: before.get(&id).copied(), after: after.get(&id).copied() },
         receives: 0,
         drops: 0,

@@ -108,7 +108,13 @@ function Risks({ plan: { risk, blocked_by, copies, replicas, unavailable, nodes 
       .filter(({ loss }) => harms(loss?.[phase]))
       .map(({ name }) => name);
   const phases = Map.groupBy(['during', 'after'], (phase) => listed(critical(phase), 'disjunction'));
+  const running = nodes.filter(({ dead, up }) => dead && up);
   const risks = [
+    ...running.map(({ name }) => [
+      'danger',
+      `${name} is up, but this change declares it dead. It hands over no data, and can never return. ` +
+        'To remove it safely, discard the change, and stage it without declaring the node dead.',
+    ]),
     risk.no_copy.length && [
       'danger',
       `No complete replica of ${counted(risk.no_copy.length, 'partition')} survives. Their data will be lost.`,
