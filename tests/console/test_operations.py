@@ -84,6 +84,29 @@ def test_open_transaction_is_listed_and_aborted(admin: Console, cluster: Cluster
     assert cluster.request("POST", f"/transactions/{begun['id']}/begin").status == 404
 
 
+def test_exclusive_transaction_shows_its_prefix_and_blocks_edits_until_it_is_aborted(
+    admin: Console, cluster: Cluster
+) -> None:
+    cluster.put("strong/ledger/a", "old")
+    begun = cluster.request("POST", "/transactions", {"ttl": "10m", "exclusive": "strong/ledger/"}).json()
+    cluster.put("strong/ledger/a", "uncommitted", {"Dunlin-Transaction": begun["id"]})
+    admin.open("keys", key="strong/ledger/a")
+    admin.button("Delete").click()
+    admin.button("Delete", admin.dialog).click()
+    expect(admin.dialog.get_by_role("alert")).to_contain_text('has made the prefix "strong/ledger/" read-only')
+    admin.submit("Cancel")
+
+    admin.open("transactions")
+    row = admin.page.get_by_role("row").filter(has=admin.page.get_by_title(begun["id"]))
+    expect(row.locator("[data-label='Exclusive prefix']")).to_have_text("strong/ledger/")
+    expect(row.locator("[data-label=Keys]")).to_have_text("1")
+    admin.button("Abort", row).click()
+    admin.submit("Abort")
+    expect(row).to_have_count(0)
+    assert cluster.get("strong/ledger/a").body == b"old"
+    cluster.put("strong/ledger/a", "writable again")
+
+
 def test_transactions_of_one_node_show_different_ids(admin: Console, cluster: Cluster) -> None:
     ids = [cluster.request("POST", "/transactions", {"ttl": "10m"}).json()["id"] for _ in range(2)]
     admin.open("transactions")
