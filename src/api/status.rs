@@ -43,6 +43,9 @@ pub struct ClusterStatus {
     pub bootstrap: Option<BootstrapStatus>,
     /// The data received for bootstrapping since this process started, per source node.
     pub transfers: Vec<TransferStatus>,
+    /// Whether an admin has paused the bootstrap transfers of the whole cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub transfers_paused: bool,
     /// Seconds since a pending bootstrap transfer last made progress.
     pub transfer_idle_seconds: u64,
     /// The number of this node's partitions in which it does not vote on strong keys. If it stays above 0 while all
@@ -60,6 +63,9 @@ pub struct ClusterStatus {
     pub full_nodes: Vec<String>,
     /// The names of the nodes that lack CPU time, so that others coordinate in their place.
     pub slow_nodes: Vec<String>,
+    /// The ids of the members that were removed or revoked. They are expected to stop.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed_nodes: Vec<String>,
     /// The keys that this node knows to be unavailable.
     pub unavailable: Vec<Unavailable>,
     /// The unreachable nodes that a layout change in progress waits for, if any.

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+
+from dev_cluster import wait_until
 from playwright.sync_api import Page, expect
 
 from harness import SINGLE_NODE, Cluster, Console, running_cluster
@@ -137,6 +140,10 @@ def test_layout_change_is_staged_planned_applied_and_followed(page: Page) -> Non
         console.button("Apply").click()
         console.submit("Apply")
         expect(page.get_by_role("row", name="added Copying data")).to_be_visible()
+        console.open("overview")
+        expect(console.row("Nodes", "added")).to_contain_text("Paused at")
+        expect(console.region("Health")).to_contain_text("Transfers are paused, so added stays at")
+        console.open("layout")
         console.button("Resume transfers").click()
         expect(page.get_by_role("heading", name="Changing to layout")).to_have_count(0)
         expect(console.row("Current layout", "node1")).to_contain_text("east")
@@ -146,3 +153,51 @@ def test_layout_change_is_staged_planned_applied_and_followed(page: Page) -> Non
         expect(console.row("Nodes", "node1")).to_contain_text("east")
         expect(console.region("Recent events")).to_contain_text("added joined in layout 2")
         expect(console.region("Recent events")).to_contain_text("The change to layout 2 finished")
+
+
+def stage_removal(console: Console, node: str, dead: bool) -> None:
+    console.button("Change", console.row("Current layout", node)).click()
+    console.dialog.get_by_label("Change").select_option("leave")
+    console.dialog.get_by_label("Declare the node dead").set_checked(dead)
+    console.button("Stage", console.dialog).click()
+
+
+def test_plan_warns_about_a_running_node_and_a_clean_removal_is_no_failure(page: Page) -> None:
+    with running_cluster("--consistency", "eventual") as cluster:
+        console = Console(page, cluster.url)
+        console.open("layout")
+        pending = console.region("Pending changes")
+        stage_removal(console, "node3", dead=True)
+        expect(pending).to_contain_text("node3 is up, but this change declares it dead.")
+        console.button("Apply").click()
+        expect(console.dialog).to_contain_text("node3 is up, but this change declares it dead.")
+        console.submit("Cancel")
+        console.button("Discard").click()
+        console.submit("Discard")
+        expect(pending).to_have_count(0)
+
+        stage_removal(console, "node3", dead=False)
+        expect(pending.get_by_role("alert")).to_contain_text(
+            "the number of replicas to 2 to accept fewer, and apply it again. To cancel it, select Discard."
+        )
+        stage_removal(console, "node3", dead=False)
+        expect(console.dialog.get_by_role("alert")).to_contain_text(
+            "Node node3 is already staged to leave; to keep it, discard and stage"
+        )
+        console.dialog.get_by_label("Change").select_option("replicas")
+        console.dialog.get_by_role("spinbutton", name="Replicas").fill("2")
+        console.submit("Stage")
+        console.button("Apply").click()
+        console.submit("Apply")
+
+        console.open("overview")
+        expect(console.row("Nodes", "node3").locator("[data-label=State]")).to_have_text("Removed")
+        wait_until(lambda: b'"left"' in cluster.request("GET", "/cluster").body)
+        page.reload()
+        expect(console.region("Health")).to_contain_text("All 2 nodes are up")
+        expect(console.region("Health")).not_to_contain_text("node3")
+        expect(console.region("Recent events")).to_contain_text("node3 was removed")
+        expect(console.region("Recent events")).not_to_contain_text(re.compile("node3 (stopped|is down)"))
+        page.get_by_role("link", name="node3").click()
+        expect(page.get_by_role("main")).to_contain_text("node3 was removed from the cluster.")
+        expect(page.get_by_role("alert")).to_have_count(0)

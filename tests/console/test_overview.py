@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
+import signal
 import time
 from typing import Any
 
 from dev_cluster import wait_until
-from playwright.sync_api import Route, expect
+from playwright.sync_api import Page, Route, expect
 
-from harness import TIMEOUT_SECONDS, Cluster, Console
+from harness import TIMEOUT_SECONDS, Cluster, Console, running_cluster
 
 HEALTHY = "All 3 nodes are up, and every key stays available after the failure of any one node."
 
@@ -162,3 +163,38 @@ def test_outliers_and_busiest_callers_are_listed(admin: Console) -> None:
     expect(admin.row("Large and busy partitions", "Busy")).to_contain_text("700")
     expect(admin.row("Busiest callers", "cleanup job")).to_contain_text("500")
     admin.page.unroute_all(behavior="ignoreErrors")
+
+
+def test_view_of_a_node_without_contact_is_not_shown_as_the_clusters(page: Page) -> None:
+    with running_cluster("--consistency", "eventual") as cluster:
+        console = Console(page, cluster.url)
+        console.open("overview")
+        health = console.region("Health")
+        for node in ("node2", "node3"):
+            cluster.processes.kill(node, signal.SIGSTOP)
+        try:
+            expect(health).to_contain_text("As node1 sees it, node2 and node3 are down")
+            expect(health).to_contain_text("node1 reaches no majority, so it may be cut off itself.")
+            expect(health).to_contain_text('stage a removal with "Declare the node dead" on the Layout page')
+            [isolated] = cluster.request("GET", "/cluster/nodes").json()["nodes"]
+        finally:
+            for node in ("node2", "node3"):
+                cluster.processes.kill(node, signal.SIGCONT)
+        expect(health).to_have_text(HEALTHY)
+
+        # A node that resumes from a pause sends such a report only for a moment, so the test repeats it.
+        others_respond = False
+
+        def with_stale_report(route: Route) -> None:
+            response = route.fetch()
+            reports = response.json()
+            others = [report for report in reports["nodes"] if others_respond and report["name"] != "node1"]
+            route.fulfill(response=response, json=reports | {"nodes": [isolated, *others]})
+
+        page.route(re.compile("/cluster/nodes$"), with_stale_report)
+        expect(health).to_contain_text("node1 has no contact with node2 and node3, so its view may be out of date.")
+        expect(health).not_to_contain_text("dead")
+        others_respond = True
+        expect(health).to_contain_text(f"{HEALTHY}node1 has no contact with node2 and node3, which are up.")
+        expect(health).not_to_contain_text("dead")
+        page.unroute_all(behavior="ignoreErrors")

@@ -69,7 +69,17 @@ impl ClusterSnapshot {
 
     /// Returns whether `node` is revoked, unreachable and in no layout.
     pub(crate) fn is_former_member(&self, node: NodeId) -> bool {
-        !self.needs_connection(node) && self.policies.get(&PeerRules::revocation_name(node)).is_some()
+        !self.needs_connection(node) && self.is_revoked(node)
+    }
+
+    /// Returns the revoked members outside the newest layout, including those that still seem reachable.
+    pub(crate) fn removed_nodes(&self) -> impl Iterator<Item = NodeId> {
+        let members = self.members.values().map(|member| member.identity.node);
+        members.filter(|node| self.view.layouts.newest().node(*node).is_none() && self.is_revoked(*node))
+    }
+
+    fn is_revoked(&self, node: NodeId) -> bool {
+        self.policies.get(&PeerRules::revocation_name(node)).is_some()
     }
 
     /// Returns the nodes that are down and keep a layout change in progress from finishing.

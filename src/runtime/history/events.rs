@@ -50,7 +50,8 @@ impl EventLog {
         }
     }
 
-    /// Records the verdicts of the failure detector. Seeing a member for the first time is not an event.
+    /// Records the verdicts of the failure detector. Seeing a member for the first time is not an event, and neither is the
+    /// end of a removed one.
     pub(super) fn observe_members(&mut self, before: &ClusterStatus, after: &ClusterStatus, now: WallTime) {
         for member in &after.members {
             let (kind, text) = match member.state {
@@ -59,6 +60,7 @@ impl EventLog {
                     None => continue,
                 },
                 _ if self.down.contains_key(&member.id) => continue,
+                _ if after.removed_nodes.contains(&member.id.to_string()) => continue,
                 state => {
                     let was_up = before.members.iter().any(|known| known.id == member.id);
                     self.down.insert(member.id, was_up.then_some(Timestamp(now)));

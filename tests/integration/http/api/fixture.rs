@@ -110,6 +110,8 @@ pub(crate) fn status() -> ClusterStatus {
         limited_quorums: Vec::new(),
         full_nodes: Default::default(),
         slow_nodes: Vec::new(),
+        removed_nodes: Vec::new(),
+        transfers_paused: false,
         cluster_id: String::new(),
         node: NodeStatus { id: NodeId(1), name: "n1".into() },
         members: vec![

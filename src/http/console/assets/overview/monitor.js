@@ -16,8 +16,8 @@ const COLORS = ['#1fae9f', '#7f7bea', '#eeb04a', '#4aa3e8', '#d17ac8', '#8fbf55'
  * Returns a resource with `{cluster, ring, nodes, hasReports, history}`. Reports need a grant without a prefix.
  *
  * `nodes` has the members of `/cluster`. Each also has its `report` if it responded, its `rates` since the previous
- * poll, its own `history` of polls, the number of `partitions` that it owns, the `hints` that others store for it, and a
- * CSS `color`.
+ * poll, its own `history` of polls, the number of `partitions` that it owns, the `hints` that others store for it, a
+ * CSS `color`, whether it `isRemoved`, and whether its transfers are paused (`isPaused`).
  */
 export const useMonitor = () => useResource(poll, [], POLL_MS);
 
@@ -47,6 +47,8 @@ async function poll(previous) {
       history: extend(before?.history, [{ report, rates }], reports.latency_bounds),
       partitions: owned.get(member.name) ?? 0,
       hints: sum(hints.filter(({ target }) => target === member.id).map(({ count }) => count)),
+      isRemoved: Boolean(cluster.removed_nodes?.includes(member.id)),
+      isPaused: Boolean(cluster.transfers_paused),
       color: COLORS[index % COLORS.length],
     };
   });

@@ -6,7 +6,7 @@ import { html } from '../lib/view.js';
 import { Card, Empty, Facts, Loaded, Notice, PageHeader, Table, Time } from '../lib/widgets.js';
 import { Charts, cpuFraction } from './charts.js';
 import { Events, useEvents } from './events.js';
-import { isUp, notesOn } from './health.js';
+import { isAbsent, isUp, notesOn } from './health.js';
 import { binaryOf, NodeLink, NodeState } from './page.js';
 
 export function NodePage({ monitor, parameters: { id } }) {
@@ -23,9 +23,9 @@ export function NodePage({ monitor, parameters: { id } }) {
   return html`
     <${PageHeader} title=${node.name}><${NodeState} node=${node} /><//>
     <div class="stack ${monitor.error ? 'outdated' : ''}">
-      ${isUp(node)
-        ? hasReports && notesOn(node).map((note) => html`<${Notice} tone="warning">${note}<//>`)
-        : html`<${Outage} node=${node} since=${events.data?.down_since[id]} />`}
+      ${node.isRemoved && html`<${Notice} tone="info">${node.name} was removed from the cluster.<//>`}
+      ${isAbsent(node) && html`<${Outage} node=${node} since=${events.data?.down_since[id]} />`}
+      ${isUp(node) && hasReports && notesOn(node).map((note) => html`<${Notice} tone="warning">${note}<//>`)}
       ${node.report && html`<${Usage} node=${node} isInMemory=${Boolean(cluster.memory)} />`}
       <${Details} node=${node} hasReports=${hasReports} />
       ${hasReports
@@ -88,7 +88,7 @@ function RoundTrips({ node, nodes }) {
   };
   return html`
     <${Card} title="Round-trip times">
-      <${Table} rows=${nodes.filter((peer) => peer !== node)} rowKey=${({ id }) => id} columns=${columns}
+      <${Table} rows=${nodes.filter((peer) => peer !== node && !peer.isRemoved)} rowKey=${({ id }) => id} columns=${columns}
         numeric=${Object.keys(columns).slice(3)} />
     <//>`;
 }

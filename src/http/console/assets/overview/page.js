@@ -6,7 +6,7 @@ import { html, useMemo } from '../lib/view.js';
 import { Badge, Card, Facts, Icon, Loaded, Notice, PageHeader, Table, Time } from '../lib/widgets.js';
 import { Charts } from './charts.js';
 import { Events, useEvents } from './events.js';
-import { assess, isUp } from './health.js';
+import { assess, isAbsent, isUp } from './health.js';
 import { sum } from './history.js';
 import { Ring, Swatch } from './ring.js';
 
@@ -84,11 +84,14 @@ function Totals({ nodes, ring, history }) {
   return html`<div class="card"><${Facts} kind="totals" items=${items} /></div>`;
 }
 
-export function NodeState({ node: { state, report } }) {
+export function NodeState({ node: { state, report, isRemoved, isPaused } }) {
+  if (isRemoved) return html`<${Badge}>Removed<//>`;
   if (state === 'down') return html`<${Badge} tone="danger">Down<//>`;
   if (state === 'left') return html`<${Badge}>Stopped<//>`;
   if (state === 'suspect') return html`<${Badge} tone="warning">Suspect<//>`;
-  if (report?.bootstrap_percent != null) return html`<${Badge} tone="info">Copying ${report.bootstrap_percent}%<//>`;
+  const copied = report?.bootstrap_percent;
+  if (copied != null && isPaused) return html`<${Badge} tone="warning">Paused at ${copied}%<//>`;
+  if (copied != null) return html`<${Badge} tone="info">Copying ${copied}%<//>`;
   if (report && !report.ready) return html`<${Badge} tone="warning">Not ready<//>`;
   return html`<${Badge} tone="ok">Up<//>`;
 }
@@ -103,7 +106,7 @@ function Nodes({ cluster, nodes, hasReports, downSince = {} }) {
       <small>${node.addresses.http}${node.partitions === 0 && ' · no partitions'}</small>`,
     State: (node) => html`
       <${NodeState} node=${node} />
-      ${!isUp(node) && downSince[node.id] && html`${' '}<small><${Time} value=${downSince[node.id]} /></small>`}`,
+      ${isAbsent(node) && downSince[node.id] && html`${' '}<small><${Time} value=${downSince[node.id]} /></small>`}`,
     Zone: (node) => node.zone || null,
     'Requests/s': ({ rates, history }) => rates && compact(history.at(-1).total),
     Keys: ({ report }) => report && number(report.keys),

@@ -3,7 +3,7 @@
 import { counted, number, percent } from '../lib/format.js';
 import { html, useMemo, useState } from '../lib/view.js';
 import { Card, Choice } from '../lib/widgets.js';
-import { isUp } from './health.js';
+import { isAbsent, isUp } from './health.js';
 
 const OUTER_RADIUS = 100;
 const INNER_RADIUS = 52;
@@ -46,7 +46,7 @@ export function Ring({ nodes, ring }) {
 }
 
 export const Swatch = ({ node }) =>
-  html`<i class="swatch ${isUp(node) ? '' : 'down'}" style=${{ color: node.color }} />`;
+  html`<i class="swatch ${isAbsent(node) ? 'down' : ''}" style=${{ color: node.color }} />`;
 
 /** Returns the SVG path of each node. Neighboring partitions with the same owner form one sector. */
 function pathsOf({ partitions, replicas }, order) {
