@@ -31,9 +31,10 @@ pub use cluster::ShardingFile;
 pub use data::kv;
 pub use remote::login;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use dunlin_host::process::wall_clock::{WallClock, system_wall_clock};
 use process::exit::ExitStatus;
+use process::paths::with_local_paths;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
@@ -105,7 +106,8 @@ pub fn main() -> ExitCode {
 /// chaos harness passes a skewed one.
 pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitCode {
     let words: Vec<OsString> = words.into_iter().collect();
-    let command = match CommandLine::try_parse_from(&words) {
+    let matches = with_local_paths(CommandLine::command()).try_get_matches_from(&words);
+    let command = match matches.and_then(|matches| CommandLine::from_arg_matches(&matches)) {
         Ok(line) => line.command,
         Err(error) => return report_parse_error(&words, &error).into(),
     };
@@ -179,7 +181,6 @@ fn report_parse_error(words: &[OsString], error: &clap::Error) -> ExitStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn clap_definition_is_valid() {

@@ -2,6 +2,7 @@
 //! and the calls that depend on the operating system.
 
 pub mod data_dir;
+pub mod paths;
 pub mod platform;
 pub mod process;
 pub mod settings;

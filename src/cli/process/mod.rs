@@ -10,6 +10,7 @@ pub(super) mod exit;
 pub(super) mod lines;
 pub(super) mod optimization;
 pub(super) mod password;
+pub(super) mod paths;
 pub(super) mod prefix;
 pub(super) mod shutdown;
 pub(super) mod state;

@@ -3,6 +3,7 @@
 use super::error::{Origin, Problem};
 use super::spec::{SettingSpec, list_items};
 use super::{Bounds, Shape};
+use crate::paths::is_remote;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -213,7 +214,7 @@ impl Setting for PathBuf {
     const SHAPE: Shape = Shape::Quoted;
 
     fn read(input: &Input) -> Option<Self> {
-        let text = input.text().filter(|text| !text.is_empty())?;
+        let text = input.text().filter(|text| !text.is_empty() && !is_remote(text))?;
         Some(input.base.join(text))
     }
 

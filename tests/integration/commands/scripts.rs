@@ -103,3 +103,23 @@ fn open_uploads_are_limited() {
     assert_eq!(node.send(Request::put(b"k", vec![0; 2 << 20])).status, 201);
     assert_eq!(node.send(Request::raw(Method::DELETE, first.header("location").unwrap())).status, 204);
 }
+
+#[test]
+fn url_is_refused_wherever_a_path_is_expected() {
+    let directory = tempfile::tempdir().unwrap();
+    for (command, remedy) in [
+        ("backup --to s3://bucket/x", "--to -"),
+        ("backup --follow --to remote:bucket/x", "rclone"),
+        ("backup data --to ada@host:x", "rsync"),
+        ("restore backup --to s3://bucket/x", "local path"),
+        ("get key --output gs://bucket/x", "local path"),
+        ("import s3://bucket/x", "local path"),
+        ("cluster init --nodes a=127.0.0.1:7600 --dir s3://bucket/x", "local path"),
+        ("serve --init --node-data-dir s3://bucket/x", "expected a path"),
+    ] {
+        let output = dunlin().args(command.split(' ')).current_dir(&directory).output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains(remedy), "{command}: {error}");
+        assert_eq!(directory.path().read_dir().unwrap().count(), 0, "{command}");
+    }
+}
