@@ -1,9 +1,11 @@
 //! The arguments and the output of both commands.
 
-use super::cursor_file::CursorFile;
+use super::cursor_file::{CursorFile, is_stdout_piped};
+use super::worker::Worker;
 use crate::backup::restore_time::RestoreTime;
 use crate::process::block_on::{block_on, cannot_start};
 use crate::process::escape::{self, Escaped};
+use crate::process::exit::usage;
 use crate::process::shutdown::Signals;
 use crate::process::terminal::bytes_field;
 use crate::remote::connection::ConnectionArgs;
@@ -32,9 +34,13 @@ pub(crate) struct ChangesCommand {
     /// Wait for further changes until the command is interrupted
     #[arg(long)]
     follow: bool,
-    /// Continue at the cursor in this file, if it has one, and store the new cursor after printing each page
+    /// Continue at the cursor in this file, if it has one, and store the new cursor after each page. Needs --exec, or output
+    /// to a file or terminal
     #[arg(long, value_name = "FILE")]
     cursor_file: Option<PathBuf>,
+    /// Run this shell command for each page of changes, with the page as its input. Stop before the page unless it exits with 0
+    #[arg(long, value_name = "COMMAND")]
+    exec: Option<Worker>,
     /// Without a cursor, start at this time: now, '10m ago' or 2027-01-03T14:05:00Z
     #[arg(long, value_name = "TIME")]
     since: Option<RestoreTime>,
@@ -59,23 +65,34 @@ pub(crate) struct HistoryCommand {
 
 impl ChangesCommand {
     pub(crate) fn run(self) -> Result<()> {
+        if self.cursor_file.is_some() && self.exec.is_none() && is_stdout_piped()? {
+            return Err(usage(
+                "--cursor-file cannot be used with a pipe, because the cursor would move even if the next program fails; \
+                 pass that program as --exec 'COMMAND', or redirect the output to a file",
+            ));
+        }
         // A signal is noticed only between pages, so that the next run does not repeat a page.
         let until_interrupted = async {
             let mut signals = Signals::new().map_err(|error| anyhow!("cannot install signal handlers: {error}"))?;
             tokio::select! {
-                result = self.print_pages() => result,
+                result = self.deliver_pages() => result,
                 () = signals.next() => if self.follow { Ok(()) } else { Err(anyhow!("interrupted")) },
             }
         };
         block_on(until_interrupted).map_err(|error| cannot_start(&error))?
     }
 
-    async fn print_pages(&self) -> Result<()> {
+    async fn deliver_pages(&self) -> Result<()> {
         let mut file = self.cursor_file.as_deref().map(CursorFile::open).transpose()?;
         let cursor = file.as_ref().map_or("", CursorFile::cursor).to_owned();
         let mut changes = self.connection.connect().await?.changes(self.query(&cursor));
         while let Some(page) = changes.next_page().await.map_err(|error| self.explain(error))? {
-            if print(&page.changes, json_line)?.is_break() {
+            let lines = page.changes.iter().map(json_line).collect::<Result<String>>()?;
+            if let Some(worker) = &self.exec {
+                if !lines.is_empty() {
+                    worker.handle(&lines)?;
+                }
+            } else if print(&lines)?.is_break() {
                 break;
             }
             if let Some(file) = &mut file {
@@ -124,7 +141,8 @@ impl HistoryCommand {
         let mut is_empty = true;
         while let Some(page) = changes.next_page().await.map_err(failure)? {
             is_empty &= page.changes.is_empty();
-            if print(&page.changes, if self.json { json_line } else { text_line })?.is_break() {
+            let line = if self.json { json_line } else { text_line };
+            if print(&page.changes.iter().map(line).collect::<Result<String>>()?)?.is_break() {
                 break;
             }
         }
@@ -143,9 +161,8 @@ fn failure(error: ChangesError) -> anyhow::Error {
     anyhow!("cannot read the history: {}", escape::line(reason))
 }
 
-/// Prints and flushes one line for each change. Breaks if the pipe is closed, as by `| head`.
-fn print(changes: &[Change], line: fn(&Change) -> Result<String>) -> Result<ControlFlow<()>> {
-    let text = changes.iter().map(line).collect::<Result<String>>()?;
+/// Prints and flushes `text`. Breaks if the pipe is closed, as by `| head`.
+fn print(text: &str) -> Result<ControlFlow<()>> {
     let mut stdout = Escaped(io::stdout().lock());
     match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
         Ok(()) => Ok(ControlFlow::Continue(())),

@@ -6,12 +6,13 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::os::fd::AsFd;
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 /// No cursor is this long, so a larger file was named by mistake.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// A file with the cursor that follows the last printed page.
+/// A file with the cursor that follows the last delivered page.
 pub(super) struct CursorFile {
     directory: PathBuf,
     name: OsString,
@@ -64,9 +65,19 @@ impl CursorFile {
     }
 }
 
+/// Returns whether another program reads standard output. Some shells and runtimes connect programs with sockets.
+pub(super) fn is_stdout_piped() -> io::Result<bool> {
+    let kind = stdout()?.metadata()?.file_type();
+    Ok(kind.is_fifo() || kind.is_socket())
+}
+
+fn stdout() -> io::Result<File> {
+    io::stdout().as_fd().try_clone_to_owned().map(File::from)
+}
+
 /// After a power failure, the cursor must not be ahead of the file to which the output is redirected.
 fn sync_stdout() -> io::Result<()> {
-    let stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    let stdout = stdout()?;
     if stdout.metadata()?.is_file() { stdout.sync_data() } else { Ok(()) }
 }
 

@@ -2,5 +2,6 @@
 
 mod commands;
 mod cursor_file;
+mod worker;
 
 pub(crate) use commands::{ChangesCommand, HistoryCommand};

@@ -7,6 +7,8 @@ use crate::support::requests::set_namespace;
 use dunlin_client::{ChangeQuery, Changes, ChangesError, Method, Request, Since};
 use serde_json::{Value, json};
 use std::fs;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 
 fn turn_history_on(node: &Node) {
     let request = set_namespace("h/", &json!({"consistency": "strong", "history_ms": 3_600_000}));
@@ -23,29 +25,34 @@ fn values(output: &str) -> Vec<String> {
 }
 
 #[test]
-fn cursor_file_advances_only_past_printed_changes() {
+fn cursor_file_advances_only_past_delivered_changes() {
     let (files, node) = single_node(&[]);
     turn_history_on(&node);
     let (url, path) = (node.url(), files.path("cursor"));
-    let changes = ["changes", "h/", "--url", &url, "--cursor-file", path.to_str().unwrap()];
+    let printing = ["changes", "h/", "--url", &url, "--cursor-file", path.to_str().unwrap()];
+    let with_worker = |command| [&printing[..], &["--exec", command]].concat();
+    let changes = with_worker("cat");
     send(&node, Request::put(b"h/a", "1"));
     assert_eq!(values(&succeeds(&changes)), ["1"]);
     let cursor = fs::read_to_string(&path).unwrap();
 
     send(&node, Request::put(b"h/a", "2"));
-    let (reader, writer) = std::io::pipe().unwrap();
-    drop(reader);
-    assert!(dunlin().args(changes).stdout(writer).status().unwrap().success());
+    assert!(!fails(&printing, "--exec").contains("h/a"));
+    let (_reader, socket) = UnixStream::pair().unwrap();
+    assert_eq!(dunlin().args(printing).stdout(OwnedFd::from(socket)).output().unwrap().status.code(), Some(2));
+    for command in ["cat; exit 7", "kill -KILL $$", "/missing/worker", " "] {
+        fails(&with_worker(command), "--exec");
+    }
     assert_eq!(fs::read_to_string(&path).unwrap(), cursor);
 
     fs::write(&path, format!("\u{feff} {}\r\n\r\n", cursor.trim())).unwrap();
     assert_eq!(values(&succeeds(&[&changes[..], &["--since", "now"]].concat())), ["2"]);
-    assert_eq!(succeeds(&changes), "");
+    assert_eq!(succeeds(&with_worker("exit 1")), "");
     fs::write(&path, "\r\n").unwrap();
     assert_eq!(values(&succeeds(&changes)), ["1", "2"]);
 
     let mut follower = dunlin();
-    follower.args(changes).arg("--follow");
+    follower.args(printing).arg("--follow");
     let mut follower = Process::start(follower);
     send(&node, Request::put(b"h/a", "3"));
     wait_for("the follower to print a change", || follower.log().ends_with('\n').then_some(()));
@@ -64,8 +71,23 @@ fn cursor_file_advances_only_past_printed_changes() {
     fails(&changes, "contain only one cursor");
     assert_eq!(fs::read_to_string(&path).unwrap(), "my notes");
     let unwritable = files.path("missing/cursor");
-    let output = fails(&[&changes[..5], &[unwritable.to_str().unwrap()]].concat(), "cannot use the cursor file");
+    let output = fails(
+        &[&changes[..5], &[unwritable.to_str().unwrap(), "--exec", "cat"]].concat(),
+        "cannot use the cursor file",
+    );
     assert!(!output.contains("h/a"), "{output}");
+}
+
+#[test]
+fn page_can_exceed_the_buffer_of_a_pipe() {
+    let (_files, node) = single_node(&[]);
+    turn_history_on(&node);
+    let (url, value) = (node.url(), "x".repeat(50_000));
+    (0..4).for_each(|_| send(&node, Request::put(b"h/a", value.clone())));
+    let changes = |command| ["changes", "h/", "--url", &url, "--exec", command];
+    assert_eq!(values(&succeeds(&changes("cat"))), [value.as_str(); 4]);
+    assert_eq!(succeeds(&changes("echo woken")), "woken\n");
+    fails(&changes("exit 7"), "exit status: 7");
 }
 
 #[test]
