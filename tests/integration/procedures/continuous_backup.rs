@@ -7,6 +7,7 @@ use dunlin_client::{Method, Request};
 use rustix::process::Signal;
 use serde_json::json;
 use std::fs;
+use std::path::Path;
 
 /// Starts a backup, and waits for its first restore point.
 fn follow(node: &Node, directory: &str) -> Process {
@@ -39,6 +40,35 @@ fn stopped_backup_succeeds_only_with_a_last_restore_point() {
     wait_for("the first signal", || backup.log().contains("storing a last").then_some(()));
     assert_eq!(backup.terminate().code(), Some(1));
     assert!(backup.log().contains("lacks recent writes"), "{}", backup.log());
+}
+
+#[test]
+fn copy_that_only_gains_files_restores_the_newest_writes_after_a_rollback_of_the_backup() {
+    let (cluster, node) = single_node(&[]);
+    let [disk, earlier_disk, copy] = ["disk", "earlier", "copy"].map(|name| path(&cluster, name));
+    let write_and_follow = |key: &str, directory: &str| {
+        send(&node, Request::put(key.as_bytes(), "x"));
+        let mut backup = follow(&node, directory);
+        assert!(backup.terminate().success(), "{}", backup.log());
+    };
+    let add_files = |from: &str, to: &str| {
+        fs::create_dir_all(to).unwrap();
+        for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+            fs::copy(entry.path(), Path::new(to).join(entry.file_name())).unwrap();
+        }
+    };
+    write_and_follow("a", &disk);
+    add_files(&disk, &earlier_disk);
+    write_and_follow("b", &disk);
+    write_and_follow("c", &disk);
+    add_files(&disk, &copy);
+    write_and_follow("d", &earlier_disk);
+    add_files(&earlier_disk, &copy);
+    succeeds(&["restore", &copy, "--check"]);
+    assert_has_all_keys(&copy, &node);
+
+    write_and_follow("e", &copy);
+    assert_has_all_keys(&copy, &node);
 }
 
 #[test]

@@ -11,13 +11,15 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// The name of a file, such as `changes-000000000002-2027-01-03T05-45-32.123Z`. Some file systems refuse colons.
+///
+/// Names are ordered by time. A copy of a directory has a number twice if the original went back to an earlier state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct FileName {
+    /// The restore point has no later write.
+    pub(super) ended_at: WallTime,
     /// Counts the restore points from 1.
     pub(super) number: u64,
     pub(super) kind: FileKind,
-    /// The restore point has no later write.
-    pub(super) ended_at: WallTime,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

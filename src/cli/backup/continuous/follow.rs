@@ -156,7 +156,7 @@ async fn await_corruption(points: &Points, keep: Option<Duration>) -> io::Error 
         let points = points.clone();
         let verify = move || {
             let Some(last) = points.files()?.pop().filter(|last| Some(*last) != initial) else { return Ok(()) };
-            let mut records = points.state(last.number, &[])?.records;
+            let mut records = points.state(last, &[])?.records;
             while records.pop()?.is_some() {}
             Ok(())
         };

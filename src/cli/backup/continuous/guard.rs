@@ -25,14 +25,14 @@ impl<'a> FileGuard<'a> {
         FileGuard { points, stopping, directory_modified: None, seen: BTreeMap::new() }
     }
 
-    /// Fails if the restore point with this `number` is not the last one, or a file that it needs was deleted or changed.
-    pub(super) fn check(&mut self, number: u64) -> io::Result<()> {
-        let is_due = number.is_multiple_of(POINTS_PER_CHECK) || *self.stopping.borrow();
+    /// Fails if `point` is not the last restore point, or a file that it needs was deleted or changed.
+    pub(super) fn check(&mut self, point: FileName) -> io::Result<()> {
+        let is_due = point.number.is_multiple_of(POINTS_PER_CHECK) || *self.stopping.borrow();
         if !is_due && self.directory_modified == Some(self.points.directory().metadata()?.modified()?) {
             return Ok(());
         }
         let seen = std::mem::take(&mut self.seen);
-        for name in self.points.check_names(number)? {
+        for name in self.points.check_names(point)? {
             let current = self.remember(name)?;
             if seen.get(&name).is_some_and(|earlier| *earlier != current) {
                 return Err(io::Error::new(ErrorKind::InvalidData, format!("another program has changed {name}")));

@@ -1,6 +1,7 @@
 //! Collects the changes since the last restore point in temporary runs.
 
 use super::digests::Digests;
+use super::directory::FileName;
 use super::guard::FileGuard;
 use super::in_background;
 use super::points::{Header, Origin, Points, changed_conflict_policies, policies_of};
@@ -37,7 +38,8 @@ const CONCURRENT_BATCHES: usize = 4;
 pub(super) struct Stored {
     /// `None` if the next restore point must be a base.
     header: Option<Header>,
-    number: u64,
+    /// The newest file, even if it is unreadable.
+    last: Option<FileName>,
     policies: Value,
     /// Includes the changes since the restore point.
     digests: Digests,
@@ -62,27 +64,27 @@ pub(super) struct FileJournal<'a> {
 impl Stored {
     /// Reads and verifies the last restore point.
     pub(super) fn load(points: &Points) -> io::Result<Stored> {
-        let number = points.files()?.last().map_or(0, |file| file.number);
-        if number > 0 {
-            match Stored::read(points, number) {
+        let last = points.files()?.pop();
+        if let Some(last) = last {
+            match Stored::read(points, last) {
                 Err(error) if error.kind() == ErrorKind::InvalidData => {
                     eprintln!("warning: {error}. Starting again with a new base backup");
                 }
                 result => return result,
             }
         }
-        Ok(Stored { header: None, number, policies: Value::Null, digests: Digests::new(points.directory())? })
+        Ok(Stored { header: None, last, policies: Value::Null, digests: Digests::new(points.directory())? })
     }
 
-    fn read(points: &Points, number: u64) -> io::Result<Stored> {
-        let mut state = points.state(number, &[])?;
+    fn read(points: &Points, last: FileName) -> io::Result<Stored> {
+        let mut state = points.state(last, &[])?;
         let mut digests = Digests::new(points.directory())?;
         while let Some(record) = state.records.pop()? {
             if record.kind == RecordKind::Values {
                 digests.replace(&record.key, Some(&record.line))?;
             }
         }
-        Ok(Stored { header: Some(state.header), number, policies: state.policies, digests })
+        Ok(Stored { header: Some(state.header), last: Some(last), policies: state.policies, digests })
     }
 
     pub(super) fn cursor(&self) -> Option<String> {
@@ -118,9 +120,9 @@ impl<'a> FileJournal<'a> {
 
     async fn start_comparison(&self) -> Result<(Pages<'a>, Runs)> {
         let mut stored = Runs::default();
-        if let Some(Header { number, .. }) = self.stored.header {
+        if let Some(point) = self.stored.header.as_ref().map(Header::file_name) {
             let points = self.points.clone();
-            stored = in_background(move || points.state(number, &[])).await?.records;
+            stored = in_background(move || points.state(point, &[])).await?.records;
         }
         Ok((self.reader().pages(&RangeArgs::starting_with(self.source.prefix)), stored))
     }
@@ -298,10 +300,10 @@ impl<'a> Journal<Source<'a>> for FileJournal<'a> {
         let now = self.observe_cluster().await?;
         let previous = self.stored.header.as_ref();
         // Times are rounded up, and keep their order if the clock moves back.
-        let ended_at = WallTime(previous.map_or(now, |previous| now.max(previous.ended_at.0)).0 + 1);
+        let ended_at = WallTime(self.stored.last.map_or(now, |last| now.max(last.ended_at)).0 + 1);
         let header = Header {
             origin: self.origin.clone(),
-            number: self.stored.number + 1,
+            number: self.stored.last.map_or(1, |last| last.number + 1),
             id: rand::random(),
             previous: previous.map(|previous| previous.id),
             started_at: Timestamp(self.started_at),
@@ -315,12 +317,12 @@ impl<'a> Journal<Source<'a>> for FileJournal<'a> {
         let changes = std::mem::take(&mut self.changes);
         let (file, header) = in_background(move || Ok((points.write(&header, changes)?, header))).await?;
         // The thread outlasts a cancellation, so it must not publish the file.
-        if header.previous.is_some() {
-            self.guard.check(self.stored.number)?;
+        if let Some(previous) = &self.stored.header {
+            self.guard.check(previous.file_name())?;
         }
         file.publish(header.file_name().to_string())?;
         self.guard.add(header.file_name())?;
-        self.stored.number = header.number;
+        self.stored.last = Some(header.file_name());
         self.stored.header = Some(header);
         self.stored.policies = policies;
         Ok(())

@@ -153,28 +153,54 @@ impl Points {
         Ok((header, Run::new(archive, name.to_string(), prefix)?))
     }
 
-    /// Returns the keys with `prefix` at the restore point with this `number`. Fails if a needed file is missing.
-    pub(super) fn state(&self, number: u64, prefix: &[u8]) -> io::Result<State> {
-        let mut files = self.files()?;
-        files.retain(|file| file.number <= number);
-        let base = files.iter().rfind(|file| file.kind == FileKind::Base);
-        let base = *base.ok_or_else(|| invalid("the base file of this restore point is missing".into()))?;
+    /// Returns the keys with `prefix` at the restore point of the file `point`. Fails if a needed file is missing.
+    pub(super) fn state(&self, point: FileName, prefix: &[u8]) -> io::Result<State> {
+        let mut wanted = None;
+        let (base, changes) = self.chain(point, |file| {
+            let header = self.open(file, &[])?.0;
+            let is_wanted = wanted.is_none_or(|id| id == header.id);
+            if is_wanted {
+                wanted = header.previous;
+            }
+            Ok(is_wanted)
+        })?;
         let (header, run) = self.open(base, prefix)?;
         let mut state = State { policies: Value::Null, records: Runs::with_base(run), header };
         json_patch::patch(&mut state.policies, &state.header.policies).map_err(io::Error::other)?;
-        for file in files.into_iter().filter(|file| *file > base) {
+        for file in changes {
             let (header, run) = self.open(file, prefix)?;
-            if header.previous != Some(state.header.id) {
-                break;
-            }
             json_patch::patch(&mut state.policies, &header.policies).map_err(io::Error::other)?;
             state.records.push(run, &self.scratch)?;
             state.header = header;
         }
-        if state.header.number != number {
-            return Err(broken_after(&state.header));
-        }
         Ok(state)
+    }
+
+    /// Returns the base of a restore point and its changes, oldest first. It goes back from `point`, and of the files with
+    /// each earlier number it takes the newest that `accepts`.
+    fn chain(
+        &self,
+        point: FileName,
+        mut accepts: impl FnMut(FileName) -> io::Result<bool>,
+    ) -> io::Result<(FileName, Vec<FileName>)> {
+        let files = self.files()?;
+        let mut changes = Vec::<FileName>::new();
+        for &file in files.iter().rev() {
+            let is_candidate = match changes.last() {
+                Some(next) => next.number.checked_sub(1) == Some(file.number),
+                None => FileName { kind: point.kind, ..file } == point,
+            };
+            if !is_candidate || !accepts(file)? {
+                continue;
+            }
+            if file.kind == FileKind::Base {
+                changes.reverse();
+                return Ok((file, changes));
+            }
+            changes.push(file);
+        }
+        let first = changes.pop().unwrap_or(point);
+        Err(broken_before(first, &files))
     }
 
     /// Writes a file and makes its contents durable.
@@ -194,46 +220,43 @@ impl Points {
         Ok(file)
     }
 
-    /// Returns the files that the restore point with this `number` needs. Fails unless it is the last one, and has all of
-    /// them. Reads only the names.
-    pub(super) fn check_names(&self, number: u64) -> io::Result<Vec<FileName>> {
-        let mut files = self.files()?;
-        if files.last().is_some_and(|last| last.number > number) {
+    /// Returns the files that the restore point of `point` needs. Fails unless it is the last one, and has all of them.
+    /// Reads only the names.
+    pub(super) fn check_names(&self, point: FileName) -> io::Result<Vec<FileName>> {
+        if self.files()?.last().is_some_and(|last| last.ended_at > point.ended_at) {
             return Err(invalid("another program has added files to the backup".into()));
         }
-        let base = files.iter().rposition(|file| file.kind == FileKind::Base);
-        let needed = files.split_off(base.unwrap_or(files.len()));
-        if needed.last().is_some_and(|last| last.number == number)
-            && needed.is_sorted_by(|one, next| next.number - one.number == 1)
-        {
-            return Ok(needed);
-        }
-        Err(invalid("files of the backup were deleted; use --keep to limit its size".into()))
+        let deleted = |_| invalid("files of the backup were deleted; use --keep to limit its size".into());
+        let (base, mut needed) = self.chain(point, |_| Ok(true)).map_err(deleted)?;
+        needed.push(base);
+        Ok(needed)
     }
 
     /// Reads all files, and passes their headers to `visit`. Fails if one is corrupt, or lacks the file that it changes.
     pub(super) fn verify(&self, mut visit: impl FnMut(&Header)) -> io::Result<()> {
-        let mut last = None::<Header>;
-        for file in self.files()?.into_iter().skip_while(|file| file.kind != FileKind::Base) {
+        let files = self.files()?;
+        let mut ids = BTreeSet::new();
+        for &file in files.iter().skip_while(|file| file.kind != FileKind::Base) {
             let (header, mut run) = self.open(file, &[])?;
             while run.pop()?.is_some() {}
-            if let Some(last) = last
-                && header.previous.is_some_and(|previous| previous != last.id)
-            {
-                return Err(broken_after(&last));
+            if header.previous.is_some_and(|previous| !ids.contains(&previous)) {
+                return Err(broken_before(file, &files));
             }
+            ids.insert(header.id);
             visit(&header);
-            last = Some(header);
         }
         Ok(())
     }
 }
 
-fn broken_after(last: &Header) -> io::Error {
+/// Returns the error for a file of changes whose predecessor is not among `files`.
+fn broken_before(file: FileName, files: &[FileName]) -> io::Error {
+    let Some(earlier) = files.iter().rfind(|other| other.ended_at < file.ended_at) else {
+        return invalid("the base file of this restore point is missing".into());
+    };
     invalid(format!(
-        "the file after {} is missing or belongs to another backup; the last restore point before it is --at {}",
-        last.file_name(),
-        last.ended_at
+        "the file before {file} is missing or belongs to another backup; the last restore point before it is --at {}",
+        Timestamp(earlier.ended_at)
     ))
 }
 

@@ -46,10 +46,10 @@ pub(super) async fn restore(options: &Restore, directory: &Path, keys: Vec<Secre
     let session = &access.session;
     let (point, times) = choose_or_resume(options, access, points).await?;
     report_point(options, session, &point).await?;
-    let mut manifest = points.state(point.number, prefix)?.manifest()?;
+    let mut manifest = points.state(point.file_name(), prefix)?.manifest()?;
     manifest.limit_to(options.prefix())?;
     manifest.convert_namespaces()?;
-    let records = &|| Ok(points.state(point.number, prefix)?.records);
+    let records = &|| Ok(points.state(point.file_name(), prefix)?.records);
     let source = &Source { manifest, times: Some(times), records, scratch: points.scratch() };
     let mut restorer = Restorer::prepare(options, access, source).await?;
     if options.dry_run || (options.force && !options.yes) {

@@ -52,7 +52,7 @@ pub(super) fn shorten_history(points: &Points, min_bytes: u64) -> io::Result<()>
     let Some([base, changes @ ..]) = position.and_then(|position| files.get(position..)) else { return Ok(()) };
     let Some(last) = changes.last() else { return Ok(()) };
     if disk_bytes(points, changes)? >= min_bytes.max(HISTORY_FACTOR * metadata(points, *base)?.len()) {
-        add_base(points, last.number)?;
+        add_base(points, *last)?;
     }
     Ok(())
 }
@@ -60,17 +60,17 @@ pub(super) fn shorten_history(points: &Points, min_bytes: u64) -> io::Result<()>
 /// Keeps every time within `keep` before the last restore point restorable, and the restore points that an unfinished
 /// restore needs. Replaced files remain for `grace`.
 pub(super) fn prune(points: &Points, keep: Duration, grace: Duration) -> io::Result<()> {
-    let mut expired = points.files()?;
-    let Some(&newest) = expired.last() else { return Ok(()) };
+    let files = points.files()?;
+    let Some(&newest) = files.last() else { return Ok(()) };
     let pinned = points.open(newest, &[])?.0.pinned;
     let is_pinned = |file: &FileName| pinned.iter().any(|(_, time)| time.0 == file.ended_at);
-    expired.retain(|file| time_between(*file, newest) >= keep);
+    let expired = Vec::from_iter(files.iter().copied().filter(|file| time_between(*file, newest) >= keep));
     let Some(position) = expired.iter().rposition(|file| file.kind == FileKind::Base) else { return Ok(()) };
     let (replaced, [base, changes @ ..]) = expired.split_at(position) else { return Ok(()) };
     // As a base, a pinned restore point needs no other file.
     let lacks_base = |file: &&FileName| !expired.contains(&FileName { kind: FileKind::Base, ..**file });
     for file in replaced.iter().filter(|file| is_pinned(file)).filter(lacks_base) {
-        match add_base(points, file.number) {
+        match add_base(points, *file) {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 eprintln!("warning: cannot keep {file}: {error}")
             }
@@ -78,7 +78,9 @@ pub(super) fn prune(points: &Points, keep: Duration, grace: Duration) -> io::Res
         }
     }
     let replaced = Vec::from_iter(replaced.iter().filter(|file| file.kind != FileKind::Base || !is_pinned(file)));
-    if !replaced.is_empty() {
+    // Such files continue from an earlier state of the directory, so they can need what precedes the base.
+    let is_bypassed = files.iter().any(|file| file > base && file.number <= base.number);
+    if !replaced.is_empty() && !is_bypassed {
         if metadata(points, *base)?.modified()?.elapsed().unwrap_or_default() >= grace {
             // In this order, the remaining files stay usable.
             for file in replaced.iter().rev() {
@@ -92,11 +94,11 @@ pub(super) fn prune(points: &Points, keep: Duration, grace: Duration) -> io::Res
     if is_small && time_between(*base, *last) < keep {
         return Ok(());
     }
-    add_base(points, last.number)
+    add_base(points, *last)
 }
 
-fn add_base(points: &Points, number: u64) -> io::Result<()> {
-    let state = points.state(number, &[])?;
+fn add_base(points: &Points, point: FileName) -> io::Result<()> {
+    let state = points.state(point, &[])?;
     let header = Header { previous: None, policies: json_patch::diff(&Value::Null, &state.policies), ..state.header };
     points.write(&header, state.records)?.publish(header.file_name().to_string())
 }

@@ -1,7 +1,7 @@
 //! Tests of the files of a continuous backup, without a cluster.
 
 use super::digests::Digests;
-use super::directory::FileKind;
+use super::directory::{FileKind, FileName};
 use super::points::{Header, Origin, Points};
 use super::restore::choose;
 use super::retention::{prune, shorten_history};
@@ -46,8 +46,13 @@ fn add(points: &Points, header: &Header, lines: &[String]) {
     file.publish(header.file_name().to_string()).unwrap();
 }
 
+/// Returns the newest file with this number.
+fn file(points: &Points, number: u64) -> FileName {
+    points.files().unwrap().into_iter().rfind(|file| file.number == number).unwrap()
+}
+
 fn lines_at(points: &Points, number: u64) -> Vec<String> {
-    let mut state = points.state(number, &[]).unwrap();
+    let mut state = points.state(file(points, number), &[]).unwrap();
     assert_eq!(state.policies, number);
     let records = std::iter::from_fn(|| state.records.pop().unwrap());
     records.filter(|record| record.kind != RecordKind::Deletion).map(|record| record.line).collect()
@@ -89,11 +94,34 @@ fn missing_or_foreign_file_is_detected() {
         for header in [&header(1, 1), &header(2, 2), &third] {
             add(&points, header, &[]);
         }
-        assert_eq!(points.check_names(third.number).is_ok(), third.number == 3);
-        assert!(points.state(2, &[]).is_ok());
-        assert!(points.state(third.number, &[]).is_err());
+        assert_eq!(points.check_names(third.file_name()).is_ok(), third.number == 3);
+        assert!(points.state(file(&points, 2), &[]).is_ok());
+        assert!(points.state(third.file_name(), &[]).is_err());
         assert!(points.verify(|_| {}).unwrap_err().to_string().ends_with("--at 1970-01-01T00:00:02.000Z"));
     }
+}
+
+#[test]
+fn copy_with_the_files_from_before_and_after_a_rollback_has_all_restore_points() {
+    let (_directory, points) = points();
+    let line = |id: u64| json!({"key": format!("k{id}"), "siblings": [id]}).to_string();
+    let keep = Duration::from_secs(4);
+    // Each file has its id as its time and key. After 4, the directory returns to 1, and after 6 to 3.
+    let chains: [&[u64]; 7] = [&[1], &[1, 2], &[1, 2, 3], &[1, 2, 3, 4], &[1, 5], &[1, 5, 6], &[1, 2, 3, 7]];
+    for chain in chains {
+        let (&id, earlier) = chain.split_last().unwrap();
+        let header = Header { id, previous: earlier.last().copied(), ..header(chain.len() as u64, id) };
+        add(&points, &header, &[line(id)]);
+        points.verify(|_| {}).unwrap();
+        points.check_names(header.file_name()).unwrap();
+        assert_eq!(choose(&points, None, b"", Existing::Refuse).unwrap().id, id);
+        assert_eq!(lines_at(&points, header.number), Vec::from_iter(chain.iter().copied().map(line)));
+    }
+    assert_eq!(choose(&points, Some(WallTime(4_500)), b"", Existing::Refuse).unwrap().id, 4);
+    for _ in 0..2 {
+        prune(&points, keep, Duration::ZERO).unwrap();
+    }
+    points.verify(|_| {}).unwrap();
 }
 
 #[test]
@@ -168,8 +196,8 @@ fn long_history_gets_a_new_base_and_keeps_its_restore_points() {
         shorten_history(&points, FAN_IN as u64 * 4096).unwrap();
     }
     assert_eq!(bases(), [1, 17, 33]);
-    points.check_names(34).unwrap();
-    assert!(points.check_names(33).is_err() && points.check_names(35).is_err());
+    points.check_names(file(&points, 34)).unwrap();
+    assert!(points.check_names(file(&points, 33)).is_err() && points.check_names(header(35, 35).file_name()).is_err());
     points.verify(|_| {}).unwrap();
     for number in [1, 16, 17, 18, 34] {
         assert_eq!(lines_at(&points, number), [line(number)]);
