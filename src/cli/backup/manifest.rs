@@ -2,7 +2,7 @@
 
 use crate::data::namespaces::Namespace;
 use crate::data::session::Session;
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use dunlin_client::{Method, Request};
 use dunlin_model::policy::{self, KeyPrefix, Quorum};
 use dunlin_model::ring::PartitionRule;
@@ -14,6 +14,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::SystemTime;
 use std::{fmt, io};
 
+const FIRST_VERSION_WITH_INHERITANCE: u32 = 4;
+
 /// The policies of a cluster at one time.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Manifest {
@@ -23,7 +25,8 @@ pub(crate) struct Manifest {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cluster_id: Option<String>,
     pub(crate) namespaces: Vec<Namespace>,
-    /// Whether a namespace inherits the settings that it omits. False in a backup from before cluster version 4.
+    /// Whether a namespace inherits the settings that it omits. False in a backup from before cluster version 4, and in any
+    /// that the command of release 0.2.0 has written.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) inheritance: bool,
     pub(crate) credentials: StoredCredentials,
@@ -72,8 +75,15 @@ impl Manifest {
     }
 
     /// Keeps the meaning of the namespaces of a backup without inheritance, by overriding what they would now inherit.
-    pub(crate) fn convert_namespaces(&mut self) -> Result<()> {
-        if self.inheritance {
+    ///
+    /// Fails if that changes a namespace, and neither the backup nor `cluster_version` shows that it is right.
+    pub(crate) fn convert_namespaces(&mut self, cluster_version: Option<u32>) -> Result<()> {
+        // Earlier versions had no inheritance to override.
+        let overrides_ttl = |namespace: &Namespace| namespace.settings.get("ttl_ms").is_some_and(|ttl| ttl == "none");
+        if self.inheritance
+            || cluster_version.is_some_and(|version| version >= FIRST_VERSION_WITH_INHERITANCE)
+            || self.namespaces.iter().any(overrides_ttl)
+        {
             return Ok(());
         }
         let mut parsed = Vec::new();
@@ -92,7 +102,16 @@ impl Manifest {
             } else if namespace.is_counter() {
                 added = added.for_counters();
             }
-            namespace.settings.extend(added.fields());
+            let added = added.fields();
+            ensure!(
+                added.is_empty() || cluster_version.is_some(),
+                "the backup does not record whether namespace {:?} inherits {:?}; pass --cluster-version 4 if release 0.3.0 \
+                 had created the cluster or run `dunlin cluster upgrade` by {}, or else --cluster-version 3",
+                namespace.prefix,
+                Vec::from_iter(added.keys()),
+                self.created_at
+            );
+            namespace.settings.extend(added);
         }
         Ok(())
     }
@@ -202,10 +221,33 @@ mod tests {
             let fields = json!({"created_at": "", "namespaces": namespaces, "credentials": credentials, "inheritance": inheritance});
             serde_json::from_value(fields).unwrap()
         };
-        for (inheritance, expected) in [(false, json!("none")), (true, json!(null))] {
+        for (inheritance, version, expected) in [
+            (false, Some(3), json!("none")),
+            (false, Some(4), json!(null)),
+            (true, None, json!(null)),
+            (true, Some(3), json!(null)),
+        ] {
             let mut backup = manifest(inheritance);
-            backup.convert_namespaces().unwrap();
+            backup.convert_namespaces(version).unwrap();
             assert_eq!(json!(backup.namespaces)[1]["ttl_ms"], expected);
+        }
+    }
+
+    #[test]
+    fn cluster_version_is_needed_only_if_the_backup_leaves_inheritance_open() {
+        let outer = json!({"prefix": "s/", "ttl_ms": 5});
+        for (others, is_needed) in [
+            (json!([{"prefix": "s/a/"}]), true),
+            (json!([{"prefix": "s/a/", "ttl_ms": 7}, {"prefix": "t/"}]), false),
+            (json!([{"prefix": "s/a/"}, {"prefix": "s/b/", "ttl_ms": "none"}]), false),
+        ] {
+            let namespaces = [std::slice::from_ref(&outer), others.as_array().unwrap()].concat();
+            let fields =
+                json!({"created_at": "", "namespaces": namespaces, "credentials": StoredCredentials::default()});
+            let mut backup: Manifest = serde_json::from_value(fields).unwrap();
+            let error = backup.convert_namespaces(None).err();
+            assert_eq!(error.is_some_and(|error| error.to_string().contains("--cluster-version")), is_needed);
+            assert_eq!(json!(backup.namespaces), json!(namespaces));
         }
     }
 }

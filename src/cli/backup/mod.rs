@@ -129,6 +129,9 @@ pub(super) struct Restore {
     /// Restore all keys and namespaces, but no users or tokens
     #[arg(long, conflicts_with_all = ["to", "prefix", "abandon"])]
     keys_only: bool,
+    /// The cluster version at the time of a backup from release 0.3.0 or earlier, if the restore asks for it
+    #[arg(long, value_name = "NUMBER", hide_short_help = true)]
+    cluster_version: Option<u32>,
     /// The key of an encrypted backup
     #[arg(long, value_name = "FILE")]
     pub(super) encryption_key_file: Vec<PathBuf>,

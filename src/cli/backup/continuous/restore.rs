@@ -48,7 +48,7 @@ pub(super) async fn restore(options: &Restore, directory: &Path, keys: Vec<Secre
     report_point(options, session, &point).await?;
     let mut manifest = points.state(point.file_name(), prefix)?.manifest()?;
     manifest.limit_to(options.prefix())?;
-    manifest.convert_namespaces()?;
+    manifest.convert_namespaces(options.cluster_version)?;
     let records = &|| Ok(points.state(point.file_name(), prefix)?.records);
     let source = &Source { manifest, times: Some(times), records, scratch: points.scratch() };
     let mut restorer = Restorer::prepare(options, access, source).await?;

@@ -43,7 +43,6 @@ fn restore_file(options: &Restore, path: &Path, encryption: Option<Encryption>) 
     if options.to.is_some() {
         return Err(usage("a cluster backup is restored into a running cluster; use --url, not --to"));
     }
-    manifest.convert_namespaces().map_err(|error| invalid(path, &error))?;
     let contents = manifest.contents(file.keys);
     let origin = contents.cluster_id.as_ref().map(|id| format!(" of cluster {id}")).unwrap_or_default();
     let description = format!("{contents} from {}{origin}", contents.created_at);
@@ -53,6 +52,7 @@ fn restore_file(options: &Restore, path: &Path, encryption: Option<Encryption>) 
         }
         return options.format.print(&json!({"contents": contents}), &format!("the backup is intact: {description}\n"));
     }
+    manifest.convert_namespaces(options.cluster_version).map_err(|error| invalid(path, &error))?;
     let scratch = &Scratch { directory: std::env::temp_dir(), key: Some(SecretKey::new(rand::random())) };
     let source = Source { manifest, times: None, records: &|| file.records(scratch), scratch };
     let restore = async {
