@@ -1,26 +1,59 @@
 //! Reads the text that people save: scripts, tables, certificates and configuration files.
 
 pub use encoding_rs::Encoding;
-use encoding_rs::UTF_8;
-use encoding_rs_io::DecodeReaderBytesBuilder;
+use encoding_rs::{Decoder, DecoderResult, UTF_8};
+use std::collections::VecDeque;
 use std::fs::File;
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 use std::path::Path;
 
 /// Maximum size of a file that is read into memory, in case its path names a large file or a device by mistake.
 const MAX_FILE_BYTES: usize = 16 << 20;
 
-/// Converts `input` from `encoding` to UTF-8. A byte-order mark overrides the encoding, and is removed.
+/// Maximum number of bytes of UTF-8 that are decoded in one step.
+const CHUNK_BYTES: usize = 8 << 10;
+
+/// A byte that UTF-8 never contains.
+const INVALID_BYTE: u8 = 0xff;
+
+struct Decoded<R> {
+    input: BufReader<R>,
+    /// `None` once the input has ended.
+    decoder: Option<Decoder>,
+    chunk: Vec<u8>,
+    unread: VecDeque<u8>,
+}
+
+/// Converts `input` from `encoding`, or else from UTF-8, to UTF-8. A byte-order mark overrides the encoding, and is removed.
 ///
-/// Input that is taken for UTF-8 passes unchanged, so that the caller can report invalid bytes.
+/// Bytes that are invalid in the encoding become invalid UTF-8, so that the caller can report their line.
 pub fn decoded<R: Read>(input: R, encoding: Option<&'static Encoding>) -> impl Read + use<R> {
-    let encoding = encoding.filter(|encoding| *encoding != UTF_8);
-    DecodeReaderBytesBuilder::new()
-        .encoding(encoding)
-        .utf8_passthru(encoding.is_none())
-        .bom_override(true)
-        .strip_bom(true)
-        .build(input)
+    Decoded {
+        input: BufReader::new(input),
+        decoder: Some(encoding.unwrap_or(UTF_8).new_decoder()),
+        chunk: vec![0; CHUNK_BYTES],
+        unread: VecDeque::new(),
+    }
+}
+
+impl<R: Read> Read for Decoded<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.unread.is_empty()
+            && let Some(decoder) = &mut self.decoder
+        {
+            let bytes = self.input.fill_buf()?;
+            let is_last = bytes.is_empty();
+            let (result, read, written) = decoder.decode_to_utf8_without_replacement(bytes, &mut self.chunk, is_last);
+            self.input.consume(read);
+            self.unread.extend(self.chunk.split_at(written).0);
+            match result {
+                DecoderResult::Malformed(..) => self.unread.push_back(INVALID_BYTE),
+                DecoderResult::InputEmpty if is_last => self.decoder = None,
+                DecoderResult::InputEmpty | DecoderResult::OutputFull => {}
+            }
+        }
+        self.unread.read(buffer)
+    }
 }
 
 /// Reads all of `input`. Fails if it has more than `max_bytes`.
@@ -71,6 +104,11 @@ mod tests {
         }
         assert_eq!(read(b"a\n# caf\xe9\n"), "line 2 is not UTF-8; save the file as UTF-8");
         assert!(read_pem(file.path()).unwrap().starts_with("a\n# caf"));
+        for invalid_utf16 in [&b"\xff\xfe\n\0\0\xd8a\0"[..], b"\xff\xfe\n\0a"] {
+            assert!(read(invalid_utf16).starts_with("line 2 is not"));
+        }
+        let long = "é€\u{fffd}".repeat(CHUNK_BYTES);
+        assert_eq!(read(long.as_bytes()), long);
     }
 
     #[test]

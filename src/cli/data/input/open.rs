@@ -14,7 +14,7 @@ use clap::{Args, ValueEnum};
 use dunlin_host::text::{Encoding, decoded};
 use flate2::read::MultiGzDecoder;
 use std::fs::File;
-use std::io::{self, BufReader, Cursor, Read, Seek, SeekFrom};
+use std::io::{self, BufRead, BufReader, Cursor, Read, Seek, SeekFrom};
 use std::iter;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
@@ -71,7 +71,7 @@ enum Format {
     Csv,
 }
 
-/// Decompressed and decoded input, of which the first lines have been read.
+/// Input of which the first lines have been read.
 struct Text {
     start: Vec<u8>,
     rest: BufReader<Box<dyn Read + Send>>,
@@ -140,15 +140,14 @@ impl InputArgs {
         match self.format_of(&text.start) {
             Format::Jsonl if self.has_csv_options() => Err(OpenError::NotCsv),
             Format::Jsonl => {
-                let input = Cursor::new(text.start).chain(text.rest);
-                let mut records = JsonRecords::new(input, self.key.clone(), MAX_VALUE_BYTES);
+                let mut records = JsonRecords::new(text.into_reader(), self.key.clone(), MAX_VALUE_BYTES);
                 Ok(Box::new(iter::from_fn(move || records.read().transpose())))
             }
             Format::Csv => {
                 let template = self.key.clone().ok_or(OpenError::MissingTemplate)?;
                 let delimiter = self.find_delimiter(&mut text, &template)?;
                 let quotes = self.quotes_for(delimiter);
-                let rows = rows_of(Cursor::new(text.start).chain(text.rest), delimiter, quotes);
+                let rows = rows_of(text.into_reader(), delimiter, quotes);
                 let numbers = Numbers::new(self.decimal, delimiter);
                 let Some(mut records) = TableRecords::new(rows, quotes, template, &self.numbers, numbers)? else {
                     return Ok(Box::new(iter::empty()));
@@ -228,10 +227,21 @@ impl Text {
         let is_gzip = magic == GZIP_MAGIC;
         let input = Cursor::new(magic).chain(input);
         let input: Box<dyn Read + Send> = if is_gzip { Box::new(MultiGzDecoder::new(input)) } else { Box::new(input) };
-        let mut text = Text { start: Vec::new(), rest: BufReader::new(Box::new(decoded(input, encoding))) };
-        text.read_line()?;
-        signatures::check(&text.start)?;
+        let bytes = Text::with_first_line(input)?;
+        signatures::check_bytes(&bytes.start)?;
+        let text = Text::with_first_line(Box::new(decoded(bytes.into_reader(), encoding)))?;
+        signatures::check_text(&text.start)?;
         Ok(text)
+    }
+
+    fn with_first_line(input: Box<dyn Read + Send>) -> io::Result<Text> {
+        let mut text = Text { start: Vec::new(), rest: BufReader::new(input) };
+        text.read_line()?;
+        Ok(text)
+    }
+
+    fn into_reader(self) -> impl BufRead + Send {
+        Cursor::new(self.start).chain(self.rest)
     }
 
     /// Extends `start` to the end of the next line that is not blank. Returns false if nothing was left to add.

@@ -51,7 +51,7 @@ pub(crate) enum RecordError {
     LineTooLong(usize),
     #[error("invalid JSON: {0}")]
     Json(String),
-    #[error("the text is not UTF-8; name its encoding, as in --encoding windows-1252")]
+    #[error("the text is not UTF-8, or not valid in its encoding; name the right one, as in --encoding windows-1252")]
     NotUtf8,
     #[error("the field {0:?} is missing")]
     MissingField(String),

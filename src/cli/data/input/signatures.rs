@@ -35,13 +35,10 @@ pub(crate) enum Unsupported {
     Binary,
 }
 
-/// Fails if `start` is the beginning of such a file.
-pub(super) fn check(start: &[u8]) -> Result<(), Unsupported> {
-    let is_sql_dump = start.trim_ascii_end().ends_with(b" FROM stdin;")
-        || SQL_DUMP_STARTS.iter().any(|known| start.starts_with(known.as_bytes()));
+/// Fails if `start`, which has not been decoded, is the beginning of such a file.
+pub(super) fn check_bytes(start: &[u8]) -> Result<(), Unsupported> {
     match start {
         _ if start.starts_with(&BACKUP_MAGIC) => Err(Unsupported::Backup),
-        _ if is_sql_dump => Err(Unsupported::SqlDump),
         _ if start.starts_with(b"SQLite format 3\0") => Err(Unsupported::Sqlite),
         // A snapshot, and an append-only file
         _ if start.starts_with(b"REDIS00") || start.starts_with(b"*2\r") => Err(Unsupported::RedisDump),
@@ -50,7 +47,16 @@ pub(super) fn check(start: &[u8]) -> Result<(), Unsupported> {
         [0x28, 0xb5, 0x2f, 0xfd, ..] | [0xfd, b'7', b'z', b'X', b'Z', ..] | [b'B', b'Z', b'h', _, b'1', b'A', ..] => {
             Err(Unsupported::Compressed)
         }
-        _ if start.contains(&0) => Err(Unsupported::Binary),
         _ => Ok(()),
     }
+}
+
+/// Like [`check_bytes`], for decoded text.
+pub(super) fn check_text(start: &[u8]) -> Result<(), Unsupported> {
+    if start.trim_ascii_end().ends_with(b" FROM stdin;")
+        || SQL_DUMP_STARTS.iter().any(|known| start.starts_with(known.as_bytes()))
+    {
+        return Err(Unsupported::SqlDump);
+    }
+    if start.contains(&0) { Err(Unsupported::Binary) } else { Ok(()) }
 }

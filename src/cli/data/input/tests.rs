@@ -426,6 +426,24 @@ fn input_is_decompressed_and_decoded() {
 }
 
 #[test]
+fn invalid_bytes_in_any_encoding_are_an_error_with_their_line() {
+    let utf16 = Vec::from_iter("\u{feff}id\n1\n".encode_utf16().flat_map(u16::to_le_bytes));
+    for (option, input) in [
+        ("--encoding shift_jis", b"id\n1\nZo\xe9\n".to_vec()),
+        ("--encoding gbk", b"id\n1\n\x81".to_vec()),
+        ("", [&utf16[..], b"\0\xd8\n\0"].concat()),
+        ("", [&utf16[..], b"2"].concat()),
+    ] {
+        check(
+            &format!("--key {{id}} {option}"),
+            input,
+            &["line 2: 1 = ", "line 3: the text is not UTF-8, or not valid"],
+        );
+    }
+    check("--encoding shift_jis", b"{\"key\":1,\"value\":\"\xe9\"}", &["line 1: invalid JSON: the text is not"]);
+}
+
+#[test]
 fn csv_of_mysql_needs_its_option() {
     let sample = "id,a\n0,\\N\n1,\"C:\\\\new\"\n2,\"x,\\\n\\\"y\\\"\\01\"\n3,\"\\\\N\"\n";
     let expected = [
