@@ -18,7 +18,7 @@ const AMBIGUOUS_ESCAPES: &str = "the backslashes look like the escapes of MySQL'
 /// The meaning of quotes and backslashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Quotes {
-    /// Quotes enclose a field, as in the files of spreadsheets
+    /// Quotes enclose a field, as in the files of spreadsheets, and an empty field is an empty string
     Csv,
     /// The CSV of PostgreSQL: like csv, but an empty field without quotes is null
     Postgres,
@@ -28,7 +28,7 @@ pub(super) enum Quotes {
     Text,
     /// Quotes and backslashes are ordinary characters
     None,
-    /// Like `Csv`, but input that seems to have NULLs or the escapes of MySQL is refused. This is the default for commas.
+    /// Like `Csv`, but an empty field without quotes, or what seem to be the escapes of MySQL, is refused. This is the default for commas.
     #[value(skip)]
     DefaultCsv,
     /// Like `DefaultCsv`, but a row with escapes is refused. This is the default for delimiters other than commas and tabs.
@@ -69,6 +69,11 @@ impl Quotes {
     /// Returns whether a backslash starts an escape.
     pub(super) fn is_dump(self) -> bool {
         matches!(self, Quotes::Text | Quotes::Mysql)
+    }
+
+    /// Returns whether the user has not named a meaning.
+    pub(super) fn is_default(self) -> bool {
+        matches!(self, Quotes::DefaultCsv | Quotes::AssumedCsv | Quotes::Unknown)
     }
 
     pub(super) fn has_nulls(self) -> bool {

@@ -31,7 +31,7 @@ enum HeaderError {
     #[error("the CSV header has two columns named {0:?}")]
     Duplicate(String),
     #[error(
-        "the CSV header has no column {name:?}, only {columns:.MAX_SHOWN_CHARACTERS$}; check the name, --delimiter and --format, and that a row names the columns"
+        "the CSV header has no column {name:?}, only {columns:.MAX_SHOWN_CHARACTERS$}; check the name, --delimiter and --format, and that a row names the columns and is wider than any title above it"
     )]
     Missing { name: String, columns: String },
     #[error("the first row must name the columns, and end with LF or CRLF; in PostgreSQL, use COPY with HEADER")]
@@ -44,28 +44,30 @@ enum HeaderError {
 }
 
 impl Header {
-    /// Reads up to the first row that has the columns of `template`. Returns `None` if the input has no text.
+    /// Reads up to the first row that has the columns of `template`, and more columns than the rows above it. Otherwise it
+    /// can be data, such as `ID,Indonesia` below `code,name`. Returns `None` if the input has no text.
     pub(super) fn find(rows: &mut dyn Rows, quotes: Quotes, template: &KeyTemplate) -> io::Result<Option<Header>> {
         // The widest of the other rows is most likely the intended header.
         let mut widest: Option<(usize, io::Error)> = None;
         for _ in 0..=MAX_TITLE_ROWS {
             let Some(row) = rows.read()? else { break };
             let line = row.first_line;
-            let (width, error) = match names_of(row, quotes, template) {
-                Ok(names) if names.iter().all(String::is_empty) => continue,
+            match names_of(row, quotes, template) {
+                Ok(names) if names.iter().all(String::is_empty) => {}
                 Ok(names) => {
+                    let width = names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
+                    if widest.as_ref().is_some_and(|(other, _)| width <= *other) {
+                        continue;
+                    }
                     let header = Header { line, names, has_title: widest.is_some(), has_later_row: false };
                     let Err(error) = template.fields().try_for_each(|name| header.position(name).map(drop)) else {
                         rows.end_header();
                         return Ok(Some(header));
                     };
-                    (header.names.iter().filter(|name| !name.is_empty()).count(), error)
+                    widest = Some((width, error));
                 }
-                Err(error) if widest.is_none() => (usize::MAX, at_line(line, &error)),
-                Err(_) => continue,
-            };
-            if widest.as_ref().is_none_or(|(other, _)| width > *other) {
-                widest = Some((width, error));
+                Err(error) if widest.is_none() => return Err(at_line(line, &error)),
+                Err(_) => {}
             }
         }
         widest.map_or(Ok(None), |(_, error)| Err(error))

@@ -22,13 +22,11 @@ pub(super) enum Decimal {
 pub(super) struct Numbers {
     given: Option<Decimal>,
     seen: Option<Decimal>,
-    /// Spreadsheets separate fields with semicolons where the decimal mark is a comma.
-    has_semicolons: bool,
 }
 
 impl Numbers {
-    pub(super) fn new(given: Option<Decimal>, delimiter: u8) -> Numbers {
-        Numbers { given, seen: None, has_semicolons: delimiter == b';' }
+    pub(super) fn new(given: Option<Decimal>) -> Numbers {
+        Numbers { given, seen: None }
     }
 
     /// Converts a field of the column `name`. An empty one becomes null.
@@ -46,8 +44,8 @@ impl Numbers {
         let (decimal, number) = match (Decimal::Point.parse(field), Decimal::Comma.parse(field)) {
             (None, None) => return Err(invalid()),
             (Some(one), Some(other)) if one == other => return Ok(one),
-            (Some(_), Some(_)) if self.has_semicolons || field.contains(',') => return Err(ambiguous()),
-            (Some(number), _) => (Decimal::Point, number),
+            (Some(_), Some(_)) => return Err(ambiguous()),
+            (Some(number), None) => (Decimal::Point, number),
             (None, Some(number)) => (Decimal::Comma, number),
         };
         if *self.seen.get_or_insert(decimal) == decimal { Ok(number) } else { Err(ambiguous()) }

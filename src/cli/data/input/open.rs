@@ -51,13 +51,13 @@ pub(crate) struct InputArgs {
     /// Character between CSV fields, or "tab" [default: the comma, semicolon, tab or | of the header]
     #[arg(long, value_name = "CHARACTER", value_parser = parse_delimiter)]
     delimiter: Option<u8>,
-    /// Meaning of quotes and backslashes [default: csv for commas; with other delimiters, an ambiguous row is an error]
+    /// Meaning of quotes and backslashes [default: like csv, but an empty field or another ambiguous row is an error]
     #[arg(long)]
     quotes: Option<Quotes>,
     /// CSV columns to store as JSON numbers instead of strings
     #[arg(long, value_name = "COLUMN,...", value_delimiter = ',')]
     numbers: Vec<String>,
-    /// Decimal mark of those columns [default: either, but an ambiguous number such as 1,234 is an error]
+    /// Decimal mark of those columns [default: either, but an ambiguous number such as 1,234 or 1.234 is an error]
     #[arg(long, requires = "numbers")]
     decimal: Option<Decimal>,
 }
@@ -148,7 +148,7 @@ impl InputArgs {
                 let delimiter = self.find_delimiter(&mut text, &template)?;
                 let quotes = self.quotes_for(delimiter);
                 let rows = rows_of(text.into_reader(), delimiter, quotes);
-                let numbers = Numbers::new(self.decimal, delimiter);
+                let numbers = Numbers::new(self.decimal);
                 let Some(mut records) = TableRecords::new(rows, quotes, template, &self.numbers, numbers)? else {
                     return Ok(Box::new(iter::empty()));
                 };

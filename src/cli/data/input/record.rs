@@ -82,6 +82,11 @@ pub(crate) enum RecordError {
          --decimal point"
     )]
     AmbiguousDecimal { name: String, text: String },
+    #[error(
+        "the field {0:?} is empty, which is ambiguous: pass --quotes csv to store such fields as \"\", or --quotes postgres to \
+         store them as null, which they are in the CSV of PostgreSQL"
+    )]
+    AmbiguousEmpty(String),
     #[error("the row repeats the header")]
     RepeatedHeader,
     #[error(
@@ -133,8 +138,15 @@ impl NewValue {
 impl RecordError {
     /// Returns whether the whole input needs another option, without which other rows can be misread too.
     pub(super) fn needs_option(&self) -> bool {
-        use RecordError::{AmbiguousBackslash, AmbiguousDecimal, AmbiguousQuote, NotUtf8, UnknownEscape};
-        matches!(self, NotUtf8 | AmbiguousQuote(_) | AmbiguousBackslash | UnknownEscape | AmbiguousDecimal { .. })
+        matches!(
+            self,
+            RecordError::NotUtf8
+                | RecordError::AmbiguousQuote(_)
+                | RecordError::AmbiguousBackslash
+                | RecordError::UnknownEscape
+                | RecordError::AmbiguousDecimal { .. }
+                | RecordError::AmbiguousEmpty(_)
+        )
     }
 
     pub(super) fn field(name: &str, problem: &'static str) -> RecordError {

@@ -11,12 +11,6 @@ use dunlin_model::filter::JsonText;
 use std::collections::BTreeMap;
 use std::io::{self, BufRead};
 
-const AMBIGUOUS_NULLS: &str = "the input has empty fields with and without quotes; import it again with --quotes \
-                               postgres if the latter are NULL, or with --quotes csv if both are empty strings";
-
-const POSSIBLE_NULLS: &str = "empty fields were stored as \"\", but are ambiguous: PostgreSQL writes NULL in the same way. \
-                              If they are NULL, import again with --quotes postgres; otherwise --quotes csv omits this note";
-
 const STRING_NUMBERS: &str = "numbers were stored as strings; to compare or sort them, import again and add --numbers";
 
 /// A reader of the rows after the header.
@@ -29,9 +23,6 @@ pub(super) struct TableRecords {
     key_columns: BTreeMap<String, usize>,
     numbers: Numbers,
     header: Header,
-    /// PostgreSQL writes an empty string with quotes, and NULL without them.
-    has_quoted_empty: bool,
-    has_unquoted_empty: bool,
     /// The notes that remain to be returned, once the rows have ended.
     notes: Option<std::vec::IntoIter<String>>,
 }
@@ -82,13 +73,11 @@ impl TableRecords {
             key_columns,
             numbers,
             header,
-            has_quoted_empty: false,
-            has_unquoted_empty: false,
             notes: None,
         }))
     }
 
-    /// Reads the next row that has text. Fails if the row exceeds the limits, or shows that earlier ones were ambiguous.
+    /// Reads the next row that has text. Fails if the row exceeds the limits, or shows that earlier ones may be misread.
     pub(super) fn read(&mut self) -> io::Result<Option<(Location, Record)>> {
         while self.notes.is_none() {
             let Some(row) = self.rows.read()? else {
@@ -107,25 +96,15 @@ impl TableRecords {
                 return Ok(Some((location, Record::Invalid(RecordError::RepeatedHeader))));
             }
             let record = row.fields.and_then(|fields| self.convert(fields)).unwrap_or_else(Record::Invalid);
-            if self.has_quoted_empty && self.has_possible_nulls() {
-                return Err(io::Error::other(format!("{location}: {AMBIGUOUS_NULLS}")));
-            }
             return Ok(Some((location, record)));
         }
         Ok(self.notes.as_mut().and_then(Iterator::next).map(|note| (Location::Line(1), Record::Note(note))))
-    }
-
-    fn has_possible_nulls(&self) -> bool {
-        self.has_unquoted_empty && matches!(self.quotes, Quotes::DefaultCsv | Quotes::AssumedCsv)
     }
 
     fn final_notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
         if self.header.has_title {
             notes.push(format!("line {} is the header, and the lines above it were skipped", self.header.line));
-        }
-        if self.has_possible_nulls() {
-            notes.push(POSSIBLE_NULLS.into());
         }
         let mut numeric = Vec::new();
         for (position, Column { name, looks_numeric, .. }) in self.columns.iter().enumerate() {
@@ -149,7 +128,7 @@ impl TableRecords {
             return Err(RecordError::FieldCount { found: fields.len(), expected });
         }
         // Nobody sees a stray space in a spreadsheet, or would find its key. With --quotes, fields are taken exactly.
-        if matches!(self.quotes, Quotes::DefaultCsv | Quotes::AssumedCsv | Quotes::Unknown) {
+        if self.quotes.is_default() {
             for position in self.key_columns.values() {
                 if let Some(Some(text)) = fields.get_mut(*position) {
                     *text = text.trim().to_owned();
@@ -183,14 +162,10 @@ impl TableRecords {
             let value = match field {
                 field if column.is_number => self.numbers.convert(&column.name, &field.unwrap_or_default())?,
                 None if self.quotes.has_nulls() => serde_json::Value::Null.into(),
-                None => {
-                    self.has_unquoted_empty = true;
-                    "".into()
-                }
-                Some(text) => {
-                    if text.is_empty() {
-                        self.has_quoted_empty = true;
-                    } else if column.looks_numeric != Some(false) {
+                None if self.quotes.is_default() => return Err(RecordError::AmbiguousEmpty(column.name.clone())),
+                field => {
+                    let text = field.unwrap_or_default();
+                    if !text.is_empty() && column.looks_numeric != Some(false) {
                         column.looks_numeric = Some(json_number(&text).is_some());
                     }
                     text.into()

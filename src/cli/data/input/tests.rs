@@ -9,8 +9,6 @@ use std::io::{self, Cursor, Read};
 use std::os::unix::fs::symlink;
 use std::os::unix::net::UnixListener;
 
-const POSSIBLE_NULLS: &str = r#"empty fields were stored as "", but are ambiguous: PostgreSQL writes NULL"#;
-
 #[derive(Parser)]
 struct Command {
     #[command(flatten)]
@@ -121,8 +119,7 @@ fn csv_rows_have_the_number_of_their_first_line() {
             r#"line 7: the field "id" is empty"#,
             "line 8: the row repeats the header",
             r#"line 9: 4 = {"id":"4","a":"5\" disk"}"#,
-            r#"line 10: 5 = {"id":"5","a":""}"#,
-            POSSIBLE_NULLS,
+            r#"line 10: the field "a" is empty, which is ambiguous"#,
         ];
         check("--key {id}", input.replace('\n', line_break), &expected);
     }
@@ -153,9 +150,9 @@ fn number_columns_keep_their_digits() {
 fn columns_with_only_numbers_are_named_at_the_end() {
     let note = r#"numbers were stored as strings; to compare or sort them, import again and add --numbers "age""#;
     check(
-        "--key {id}",
+        "--key {id} --quotes csv",
         "id,zip,age,empty\n1,01234,36,\n2,98765,,",
-        &["line 2: 1 = ", "line 3: 2 = ", POSSIBLE_NULLS, note],
+        &["line 2: 1 = ", "line 3: 2 = ", note],
     );
 }
 
@@ -357,9 +354,11 @@ fn ambiguous_backslashes_are_refused() {
 }
 
 #[test]
-fn csv_that_distinguishes_null_from_an_empty_string_needs_the_meaning_of_its_quotes() {
+fn empty_field_needs_the_meaning_of_its_quotes() {
     let sample = include_str!("samples/postgres.csv");
-    check("--key {id}", sample, &["line 6: the input has empty fields with and without quotes"]);
+    for input in ["id,a\n1,\n", "id;a\r\n1;\r\n", "id|a\n1|", "id\ta\n1\t\n"] {
+        check("--key {id}", input, &[r#"line 2: the field "a" is empty, which is ambiguous"#]);
+    }
     for (quotes, unquoted) in [("postgres", "null"), ("csv", r#""""#)] {
         let expected = [
             "line 2: 1 = ",
@@ -476,16 +475,17 @@ fn decimal_mark_is_read_unless_it_is_ambiguous() {
     }
     let ambiguous = |text| format!(r#"line 3: the field "n" is "{text}", which is ambiguous"#);
     check("--key {id} --numbers n", "id;n\n1;17,25\n2;1.234", &["line 2: 1 = ", &ambiguous("1.234")]);
-    check("--key {id} --numbers n", "id,n\n1,1.234\n2,\"17,25\"", &["line 2: 1 = ", &ambiguous("17,25")]);
+    check("--key {id} --numbers n", "id,n\n1,1.23\n2,\"17,25\"", &["line 2: 1 = ", &ambiguous("17,25")]);
     check("--key {id} --numbers n", "id,n\n1,1\n2,\"1,234\"", &["line 2: 1 = ", &ambiguous("1,234")]);
+    for input in ["id,n\n1,987\n2,1.234", "id\tn\n1\t987\n2\t1.234"] {
+        check("--key {id} --numbers n", input, &["line 2: 1 = ", &ambiguous("1.234")]);
+    }
 }
 
 #[test]
 fn ambiguous_file_is_refused_before_its_first_record() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    for (rows, option) in
-        [(&b"2,\\N"[..], "--quotes mysql"), (b"2,\xe9", "--encoding"), (b"2,\n3,\"\"", "--quotes postgres")]
-    {
+    for (rows, option) in [(&b"2,\\N"[..], "--quotes mysql"), (b"2,\xe9", "--encoding"), (b"2,", "--quotes postgres")] {
         fs::write(&file, [b"id,a\n1,a\n", rows].concat()).unwrap();
         let opened = Command::parse_from(["import", file.path().to_str().unwrap(), "--key", "{id}"]).input.open();
         let error = opened.err().unwrap().to_string();
@@ -551,9 +551,17 @@ fn data_can_contain_the_name_of_the_key_column() {
 }
 
 #[test]
+fn data_is_not_taken_for_a_header_below_a_title() {
+    for input in ["code,name\nDE,Germany\nID,Indonesia\nIN,India", ";name\n\nid;Indonesian\nfr;French", "code\nID\nIN"]
+    {
+        check("--key {id}", input, &[r#"line 1: the CSV header has no column "id""#]);
+    }
+}
+
+#[test]
 fn late_decimal_comma_refuses_a_file_with_tabs() {
-    let english = "id\tn\n1\t1.234\n2\t950\n";
-    check("--key {id} --numbers n", english, &[r#"line 2: 1 = {"id":"1","n":1.234}"#, "line 3: 2 = "]);
+    let english = "id\tn\n1\t1.23\n2\t950\n";
+    check("--key {id} --numbers n", english, &[r#"line 2: 1 = {"id":"1","n":1.23}"#, "line 3: 2 = "]);
     let file = tempfile::NamedTempFile::new().unwrap();
     let german = format!("\u{feff}{english}3\t2,5\n");
     fs::write(&file, Vec::from_iter(german.encode_utf16().flat_map(u16::to_le_bytes))).unwrap();
