@@ -1,7 +1,6 @@
 //! `dunlin import`: writes JSON, CSV, a directory or an export into a cluster.
 
 use super::batch::{Batch, MAX_CONCURRENT_BATCHES, WriteKind, WriteKinds};
-use super::duplicates::Duplicates;
 use super::entry::{Content, Entry, Line, Part, line_of, parse_json};
 use super::export::failed;
 use super::input::open::{InputArgs, Records};
@@ -96,17 +95,9 @@ pub(crate) struct Summary {
     stopped: Option<String>,
 }
 
-/// Whether a write comes from an export, in which a key occurs twice if the export was resumed.
-#[derive(Clone, Copy)]
-enum Origin {
-    Export,
-    NewValue,
-}
-
 struct FinishedWrite {
     location: Location,
     key: Vec<u8>,
-    origin: Origin,
     outcome: Result<Replaced, ReplaceError>,
 }
 
@@ -116,13 +107,12 @@ struct Importer<'a> {
     /// Each task writes a batch, or one key that no batch takes.
     writes: JoinSet<Vec<FinishedWrite>>,
     /// The batch that is being filled, and where each of its keys comes from.
-    batch: (Batch, Vec<(Location, Origin)>),
+    batch: (Batch, Vec<Location>),
     write_kinds: Option<(WriteKinds, Instant)>,
     /// The keys of `writes`. No two tasks write the same key.
     keys_in_flight: BTreeSet<Vec<u8>>,
     /// The part lines whose key line has not been read yet, with the location of the first.
     parts: Option<(Location, KeyParts)>,
-    duplicates: Duplicates,
     ignores_namespaces: bool,
     /// The namespaces that have been applied. Each line repeats those of its key.
     applied_namespaces: HashSet<Value>,
@@ -147,10 +137,7 @@ pub(super) async fn import(args: &ImportArgs, mut output: Output<'_>) -> io::Res
         Importer { ignores_namespaces: args.ignore_namespaces, ..Importer::new(&session, output.stderr) };
     importer.add_all(records).await?;
     importer.finish().await?;
-    let Importer { summary, duplicates, stopped_at, .. } = importer;
-    if let Some(warning) = duplicates.warning() {
-        writeln!(output.stderr, "dunlin: {}", escape::line(warning))?;
-    }
+    let Importer { summary, stopped_at, .. } = importer;
     if let Some(location) = stopped_at {
         writeln!(output.stderr, "dunlin: the import stopped at {}", escape::line(location.to_string()))?;
     }
@@ -191,7 +178,6 @@ impl<'a> Importer<'a> {
             write_kinds: None,
             keys_in_flight: BTreeSet::new(),
             parts: None,
-            duplicates: Duplicates::default(),
             ignores_namespaces: false,
             applied_namespaces: HashSet::new(),
             stopped_at: None,
@@ -288,7 +274,7 @@ impl<'a> Importer<'a> {
                     Some((_, parts)) => parts,
                     None => KeyParts::new(entry.key.clone()),
                 };
-                self.start(location, entry, parts, Origin::Export).await
+                self.start(location, entry, parts).await
             }
             Err(error) => self.reject(&location, &error),
         }
@@ -297,7 +283,7 @@ impl<'a> Importer<'a> {
     async fn add_value(&mut self, location: Location, value: NewValue) -> io::Result<()> {
         let mut parts = KeyParts::new(value.key.clone());
         match parts.add_value(self.session, value).await {
-            Ok(entry) => self.start(location, entry, parts, Origin::NewValue).await,
+            Ok(entry) => self.start(location, entry, parts).await,
             Err(error) => {
                 self.count(location, parts.key(), Err(error))?;
                 // An open upload would count towards the quota until it expires.
@@ -324,13 +310,7 @@ impl<'a> Importer<'a> {
         Ok(self.parts.take())
     }
 
-    async fn start(
-        &mut self,
-        location: Location,
-        mut entry: Entry,
-        mut parts: KeyParts,
-        origin: Origin,
-    ) -> io::Result<()> {
+    async fn start(&mut self, location: Location, mut entry: Entry, mut parts: KeyParts) -> io::Result<()> {
         let attached = parts.attach(&mut entry);
         if entry.is_incomplete() {
             self.summary.incomplete += 1;
@@ -357,7 +337,7 @@ impl<'a> Importer<'a> {
             return Ok(());
         }
         if is_batched {
-            return self.add_to_batch(location, entry, origin).await;
+            return self.add_to_batch(location, entry).await;
         }
         self.keys_in_flight.insert(entry.key.clone());
         let session = Arc::clone(self.session);
@@ -370,16 +350,16 @@ impl<'a> Importer<'a> {
             if !matches!(outcome, Err(ReplaceError::Cluster(_))) {
                 parts.discard().await;
             }
-            vec![FinishedWrite { location, key: entry.key, origin, outcome }]
+            vec![FinishedWrite { location, key: entry.key, outcome }]
         });
         Ok(())
     }
 
-    async fn add_to_batch(&mut self, location: Location, entry: Entry, origin: Origin) -> io::Result<()> {
+    async fn add_to_batch(&mut self, location: Location, entry: Entry) -> io::Result<()> {
         match self.write_kind(&entry.key).await {
             Ok(kind) => {
                 self.batch.0.push(entry, kind);
-                self.batch.1.push((location, origin));
+                self.batch.1.push(location);
             }
             Err(error) => self.count(location, &entry.key, Err(ReplaceError::Cluster(error.to_string())))?,
         }
@@ -399,7 +379,7 @@ impl<'a> Importer<'a> {
     /// Starts the write of the batch, unless the import has stopped.
     async fn send_batch(&mut self) -> io::Result<()> {
         let (batch, sources) = std::mem::take(&mut self.batch);
-        let Some((first, _)) = sources.first() else { return Ok(()) };
+        let Some(first) = sources.first() else { return Ok(()) };
         while self.writes.len() >= MAX_CONCURRENT_BATCHES || batch.keys().any(|key| self.keys_in_flight.contains(key)) {
             self.finish_one().await?;
         }
@@ -411,9 +391,7 @@ impl<'a> Importer<'a> {
         let session = Arc::clone(self.session);
         self.writes.spawn(async move {
             let outcomes = batch.write(&session).await.into_iter().zip(sources);
-            outcomes
-                .map(|((key, outcome), (location, origin))| FinishedWrite { location, key, origin, outcome })
-                .collect()
+            outcomes.map(|((key, outcome), location)| FinishedWrite { location, key, outcome }).collect()
         });
         Ok(())
     }
@@ -438,10 +416,7 @@ impl<'a> Importer<'a> {
     }
 
     fn on_finished(&mut self, finished: Vec<FinishedWrite>) -> io::Result<()> {
-        for FinishedWrite { location, key, origin, outcome } in finished {
-            if outcome.is_ok() && matches!(origin, Origin::NewValue) {
-                self.duplicates.add(&location, &key);
-            }
+        for FinishedWrite { location, key, outcome } in finished {
             self.keys_in_flight.remove(&key);
             self.count(location, &key, outcome)?;
         }

@@ -4,7 +4,6 @@
 
 pub(super) mod batch;
 pub(super) mod compare;
-mod duplicates;
 pub(super) mod entry;
 pub(super) mod export;
 pub(super) mod exporter;

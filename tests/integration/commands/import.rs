@@ -115,9 +115,9 @@ fn last_line_of_a_key_replaces_its_values_in_any_namespace() {
     let file = path(&cluster, "lines");
     fs::write(&file, Vec::from_iter(lines.iter().map(ToString::to_string)).join("\n")).unwrap();
     for _ in 0..2 {
-        let (status, output) = run(&["import", &file, "--url", &node.url()]);
+        let (status, output) = run(&["import", &file, "--allow-duplicates", "--url", &node.url()]);
         assert_eq!(status, Some(3), "{output}");
-        for part in ["line 2: key \"bad\": 400", "6 of the records replaced", "11 keys written, 0 expired, 1 failed"] {
+        for part in ["line 2: key \"bad\": 400", "11 keys written, 0 expired, 1 failed"] {
             assert!(output.contains(part), "{part}: {output}");
         }
         for key in keys {
@@ -129,6 +129,21 @@ fn last_line_of_a_key_replaces_its_values_in_any_namespace() {
     assert_eq!(stored[r#"{"key":"ttl/own"}"#][0]["expires_at"], 2);
     let unlimited = json!([{"value": "1", "content_type": "application/json", "metadata": {"a": "b"}}]);
     assert_eq!(stored[r#"{"key":"ttl/none"}"#], unlimited);
+}
+
+#[test]
+fn repeated_key_fails_and_replaces_no_record() {
+    let (cluster, node) = single_node(&[]);
+    for (name, records, first_status) in
+        [("a.csv", "id,name\n1,Ada\n1,Bo\n", 404), ("a.json", r#"[{"id":1,"name":"Ada"},{"id":"1"}]"#, 200)]
+    {
+        let file = path(&cluster, name);
+        fs::write(&file, records).unwrap();
+        let (status, output) = run(&["import", &file, "--key", "x/{id}", "--url", &node.url()]);
+        assert!(status == Some(3) && output.contains("--allow-duplicates"), "{output}");
+        assert_eq!(node.send(Request::get(b"x/1")).status, first_status);
+    }
+    assert_eq!(node.send(Request::get(b"x/1")).json().unwrap()["name"], "Ada");
 }
 
 #[test]

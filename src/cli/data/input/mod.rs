@@ -3,6 +3,7 @@
 mod csv;
 mod directory;
 mod dump;
+mod duplicates;
 mod header;
 mod json;
 mod json_values;
@@ -15,3 +16,4 @@ mod table;
 mod template;
 #[cfg(test)]
 mod tests;
+mod totals;

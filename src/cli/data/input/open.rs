@@ -2,13 +2,14 @@
 
 use super::csv::Quotes;
 use super::directory::{Directory, PATH_FIELD};
+use super::duplicates::Duplicates;
 use super::header::{Header, MAX_TITLE_ROWS};
 use super::json::JsonRecords;
 use super::json_values::MAX_VALUE_BYTES;
 use super::numbers::{Decimal, Numbers};
 use super::record::{Location, Record};
 use super::signatures::{self, Unsupported};
-use super::table::{TableRecords, rows_of};
+use super::table::{TableRecords, Totals, rows_of};
 use super::template::KeyTemplate;
 use clap::{Args, ValueEnum};
 use dunlin_host::text::{Encoding, decoded};
@@ -60,6 +61,12 @@ pub(crate) struct InputArgs {
     /// Decimal mark of those columns [default: either, but an ambiguous number such as 1,234 or 1.234 is an error]
     #[arg(long, requires = "numbers")]
     decimal: Option<Decimal>,
+    /// Keep the last of the records that have the same key, instead of failing
+    #[arg(long)]
+    allow_duplicates: bool,
+    /// Store a CSV row that looks like the totals of its table, instead of failing
+    #[arg(long)]
+    allow_totals: bool,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -136,7 +143,16 @@ impl InputArgs {
         self.records(Text::open(input, self.encoding)?)
     }
 
-    fn records(&self, mut text: Text) -> Result<Records, OpenError> {
+    fn records(&self, text: Text) -> Result<Records, OpenError> {
+        let records = self.parse(text)?;
+        if self.allow_duplicates {
+            return Ok(records);
+        }
+        let mut duplicates = Duplicates::default();
+        Ok(Box::new(records.map(move |record| duplicates.check(record?))))
+    }
+
+    fn parse(&self, mut text: Text) -> Result<Records, OpenError> {
         match self.format_of(&text.start) {
             Format::Jsonl if self.has_csv_options() => Err(OpenError::NotCsv),
             Format::Jsonl => {
@@ -149,7 +165,9 @@ impl InputArgs {
                 let quotes = self.quotes_for(delimiter);
                 let rows = rows_of(text.into_reader(), delimiter, quotes);
                 let numbers = Numbers::new(self.decimal);
-                let Some(mut records) = TableRecords::new(rows, quotes, template, &self.numbers, numbers)? else {
+                let totals = if self.allow_totals { Totals::Store } else { Totals::Refuse };
+                let Some(mut records) = TableRecords::new(rows, quotes, template, &self.numbers, numbers, totals)?
+                else {
                     return Ok(Box::new(iter::empty()));
                 };
                 Ok(Box::new(iter::from_fn(move || records.read().transpose())))

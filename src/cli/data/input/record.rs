@@ -87,6 +87,13 @@ pub(crate) enum RecordError {
          store them as null, which they are in the CSV of PostgreSQL"
     )]
     AmbiguousEmpty(String),
+    #[error(
+        "an earlier record also has the key \"{0}\"; make the keys unique, or pass --allow-duplicates to keep only the last \
+         record of each"
+    )]
+    DuplicateKey(String),
+    #[error("the row looks like the totals of the table; remove it, or pass --allow-totals if it is a record")]
+    Totals,
     #[error("the row repeats the header")]
     RepeatedHeader,
     #[error(
@@ -146,6 +153,7 @@ impl RecordError {
                 | RecordError::UnknownEscape
                 | RecordError::AmbiguousDecimal { .. }
                 | RecordError::AmbiguousEmpty(_)
+                | RecordError::DuplicateKey(_)
         )
     }
 

@@ -7,6 +7,7 @@ use super::numbers::{Numbers, json_number};
 use super::record::{JSON, Location, NewValue, Record, RecordError};
 use super::row::Rows;
 use super::template::KeyTemplate;
+use super::totals::is_row_of_totals;
 use dunlin_model::filter::JsonText;
 use std::collections::BTreeMap;
 use std::io::{self, BufRead};
@@ -22,9 +23,17 @@ pub(super) struct TableRecords {
     /// The position of the column of each field of the template.
     key_columns: BTreeMap<String, usize>,
     numbers: Numbers,
+    totals: Totals,
     header: Header,
     /// The notes that remain to be returned, once the rows have ended.
     notes: Option<std::vec::IntoIter<String>>,
+}
+
+/// What happens to a row that looks like the totals of the table.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Totals {
+    Refuse,
+    Store,
 }
 
 struct Column {
@@ -53,6 +62,7 @@ impl TableRecords {
         template: KeyTemplate,
         number_columns: &[String],
         numbers: Numbers,
+        totals: Totals,
     ) -> io::Result<Option<Self>> {
         let Some(header) = Header::find(rows.as_mut(), quotes, &template)? else { return Ok(None) };
         header.check_unique()?;
@@ -72,6 +82,7 @@ impl TableRecords {
             template,
             key_columns,
             numbers,
+            totals,
             header,
             notes: None,
         }))
@@ -144,6 +155,12 @@ impl TableRecords {
                 None => Err(RecordError::MissingField(name.to_owned())),
             }
         })?;
+        let is_label = |&position: &usize| {
+            is_row_of_totals(&fields, position, self.columns.get(position).and_then(|column| column.looks_numeric))
+        };
+        if self.totals == Totals::Refuse && self.key_columns.values().any(is_label) {
+            return Err(RecordError::Totals);
+        }
         NewValue::from_bytes(key, self.object_of(fields)?.into_bytes(), Some(JSON)).map(Record::New)
     }
 

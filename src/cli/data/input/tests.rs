@@ -559,6 +559,18 @@ fn data_is_not_taken_for_a_header_below_a_title() {
 }
 
 #[test]
+fn row_of_totals_is_reported_unless_it_is_allowed() {
+    for (first, last) in [("1,Ada", "Total,"), ("north,x5", "Grand Total:,5 EUR"), ("1,x5", "合計,5")] {
+        let input = format!("id,a\n{first}\n{last}\n");
+        check("--key x/{id}", &input, &["line 2: x/", "line 3: the row looks like the totals"]);
+        check("--key x/{id} --quotes csv --allow-totals", &input, &["line 2: x/", "line 3: x/"]);
+    }
+    for last in ["Total,Paris", "admin,Bo", "A7,7"] {
+        check("--key x/{id}", format!("id,a\n1,Ada\n{last}\n"), &["line 2: x/", "line 3: x/"]);
+    }
+}
+
+#[test]
 fn late_decimal_comma_refuses_a_file_with_tabs() {
     let english = "id\tn\n1\t1.23\n2\t950\n";
     check("--key {id} --numbers n", english, &[r#"line 2: 1 = {"id":"1","n":1.23}"#, "line 3: 2 = "]);
