@@ -3,7 +3,7 @@
 //! `csv_core` accepts any input, so a missing quote would merge rows without an error. This module therefore compares
 //! each quoted field with the bytes that it came from, to which the higher-level `csv` crate gives no access.
 
-use super::dump::has_escapes;
+use super::dump::{ends_with_escape, has_escapes};
 use super::record::RecordError;
 use super::row::{MAX_FIELDS, MAX_ROW_BYTES, Row, Rows};
 use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
@@ -51,6 +51,11 @@ pub(super) struct CsvRows<R> {
     /// Whether spaces around fields are removed. After the header, they are only if it has some too, as in `id, name`.
     trims: bool,
     was_last_row_padded: bool,
+    last_row_width: usize,
+    /// The number of fields of the header, or 0 before its end.
+    width: usize,
+    /// The next row, if it has been read ahead.
+    next: Option<Fields>,
     /// Whether the input has had a backslash that MySQL does not write.
     has_literal_backslash: bool,
 }
@@ -58,6 +63,8 @@ pub(super) struct CsvRows<R> {
 /// The fields of a row, and how they were written.
 #[derive(Default)]
 struct Fields {
+    first_line: usize,
+    last_line: usize,
     values: Vec<Option<Vec<u8>>>,
     source: Vec<u8>,
     has_quotes: bool,
@@ -83,23 +90,27 @@ impl Quotes {
 
 impl<R: BufRead + Send> Rows for CsvRows<R> {
     fn read(&mut self) -> io::Result<Option<Row>> {
-        let Some(first_line) = self.skip_line_breaks()? else { return Ok(None) };
-        let mut row = Fields::default();
-        while !self.read_field(&mut row, first_line)? {}
+        let Some(row) = self.read_fields()? else { return Ok(None) };
+        let first_line = row.first_line;
         self.was_last_row_padded = row.is_padded;
+        self.last_row_width = row.values.len();
         if self.quotes == Quotes::DefaultCsv && !self.has_literal_backslash && row.source.contains(&b'\\') {
-            if has_only_mysql_escapes(&row.source, self.delimiter) {
+            if has_only_mysql_escapes(&row.source, self.delimiter) && !self.ends_field_with_literal_backslash(&row)? {
                 return Err(io::Error::other(format!("line {first_line}: {AMBIGUOUS_ESCAPES}")));
             }
             self.has_literal_backslash = true;
         }
-        let line = || Vec::from_iter(row.values.iter().flatten().map(Vec::as_slice)).join(&self.delimiter);
-        let fields = match self.quotes {
-            Quotes::Unknown if row.has_quotes => Err(RecordError::AmbiguousQuote(self.line)),
+        let delimiter = self.delimiter;
+        let line = || Vec::from_iter(row.values.iter().flatten().map(Vec::as_slice)).join(&delimiter);
+        let quotes = self.quotes;
+        let fields = match quotes {
+            Quotes::Unknown if row.has_quotes => Err(RecordError::AmbiguousQuote(row.last_line)),
             Quotes::Csv | Quotes::Postgres | Quotes::DefaultCsv | Quotes::AssumedCsv if row.has_invalid_quotes => {
-                Err(RecordError::Quoting(self.line))
+                Err(RecordError::Quoting(row.last_line))
             }
-            Quotes::Unknown | Quotes::AssumedCsv if has_escapes(&line(), self.delimiter) => {
+            Quotes::Unknown | Quotes::AssumedCsv
+                if has_escapes(&line(), delimiter) && !self.ends_field_with_literal_backslash(&row)? =>
+            {
                 Err(RecordError::AmbiguousBackslash)
             }
             _ => row
@@ -113,6 +124,7 @@ impl<R: BufRead + Send> Rows for CsvRows<R> {
 
     fn end_header(&mut self) {
         self.trims = self.was_last_row_padded;
+        self.width = self.last_row_width;
     }
 }
 
@@ -127,12 +139,43 @@ impl<R: BufRead> CsvRows<R> {
             last_byte: b'\n',
             trims: true,
             was_last_row_padded: false,
+            last_row_width: 0,
+            width: 0,
+            next: None,
             has_literal_backslash: false,
         }
     }
 
+    fn read_fields(&mut self) -> io::Result<Option<Fields>> {
+        if let Some(row) = self.next.take() {
+            return Ok(Some(row));
+        }
+        let Some(first_line) = self.skip_line_breaks()? else { return Ok(None) };
+        let mut row = Fields { first_line, ..Fields::default() };
+        while !self.read_field(&mut row)? {}
+        row.last_line = self.line;
+        Ok(Some(row))
+    }
+
+    /// Returns whether a field ends with a backslash, as `D:\` does, and the row would not fit the header if that were an escape.
+    fn ends_field_with_literal_backslash(&mut self, row: &Fields) -> io::Result<bool> {
+        let has_odd_end = |field: &Option<Vec<u8>>| field.as_deref().is_some_and(ends_with_escape);
+        if row.has_invalid_quotes || row.values.len() != self.width {
+            return Ok(false);
+        }
+        let Some(position) = row.values.iter().position(has_odd_end) else { return Ok(false) };
+        if position + 1 < self.width {
+            return Ok(true);
+        }
+        // After an escaped line break, the next line would be the rest of the last field, with no delimiter of its own.
+        self.next = self.read_fields()?;
+        Ok(self.next.as_ref().is_none_or(|next| {
+            next.first_line == row.last_line + 1 && !next.values.iter().rev().skip(1).all(has_odd_end)
+        }))
+    }
+
     /// Adds the next field to `row`, and returns whether it is the last.
-    fn read_field(&mut self, row: &mut Fields, first_line: usize) -> io::Result<bool> {
+    fn read_field(&mut self, row: &mut Fields) -> io::Result<bool> {
         // The parser would take a quote after a space for an ordinary character.
         while self.trims && self.delimiter != b' ' && self.input.fill_buf()?.first() == Some(&b' ') {
             self.consume(b" ");
@@ -153,7 +196,8 @@ impl<R: BufRead> CsvRows<R> {
             self.consume(row.source.split_at(row.source.len() - consumed).1);
             if row.source.len() > MAX_ROW_BYTES || row.values.len() >= MAX_FIELDS {
                 return Err(io::Error::other(format!(
-                    "line {first_line}: the row exceeds {MAX_ROW_BYTES} bytes or {MAX_FIELDS} fields; check its quotes"
+                    "line {}: the row exceeds {MAX_ROW_BYTES} bytes or {MAX_FIELDS} fields; check its quotes",
+                    row.first_line
                 )));
             }
             match result {

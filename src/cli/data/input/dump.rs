@@ -59,8 +59,7 @@ impl<R: BufRead> DumpRows<R> {
                     None => line,
                 };
             }
-            let is_escaped = line.iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 1;
-            if !is_escaped {
+            if !ends_with_escape(line) {
                 return Ok(Some(line.to_vec()));
             }
         }
@@ -88,6 +87,11 @@ impl<R: BufRead + Send> Rows for DumpRows<R> {
             self.has_ended = true;
         }
     }
+}
+
+/// Returns whether `bytes` end with a backslash that would escape the next byte.
+pub(super) fn ends_with_escape(bytes: &[u8]) -> bool {
+    bytes.iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 1
 }
 
 /// Returns whether `line` has backslashes, and a database could have written them as escapes.

@@ -23,6 +23,15 @@ pub(super) struct Header {
     has_later_row: bool,
 }
 
+/// How a row below the header compares with it.
+pub(super) enum Likeness {
+    Data,
+    /// The header again, as in concatenated files.
+    Copy,
+    /// The header or data: it has another letter case, or only one name.
+    Doubtful,
+}
+
 /// Why a row is not a usable header.
 #[derive(Debug, thiserror::Error)]
 enum HeaderError {
@@ -82,22 +91,23 @@ impl Header {
         }
     }
 
-    /// Returns whether a later row repeats the header. Fails if it is another header, because then the rows after it have
+    /// Returns how a later row compares with the header. Fails if it is another header, because then the rows after it have
     /// other columns. It must see every row that has text.
-    pub(super) fn is_repeated_by(&mut self, row: &Row, template: &KeyTemplate) -> io::Result<bool> {
+    pub(super) fn compare(&mut self, row: &Row, template: &KeyTemplate) -> io::Result<Likeness> {
         let is_first = !std::mem::replace(&mut self.has_later_row, true);
-        let Ok(fields) = &row.fields else { return Ok(false) };
-        // Each of several concatenated files can start with a byte-order mark.
-        let texts = Vec::from_iter(
-            fields.iter().map(|field| field.as_deref().unwrap_or_default().trim_start_matches('\u{feff}').trim()),
-        );
+        let Ok(fields) = &row.fields else { return Ok(Likeness::Data) };
+        // Each of several concatenated files can start with a byte-order mark, which hides the quotes after it.
+        let texts = Vec::from_iter(fields.iter().map(|field| {
+            let text = field.as_deref().unwrap_or_default();
+            text.strip_prefix('\u{feff}').map_or(text, |rest| rest.trim_matches('"')).trim()
+        }));
         if !template.fields().all(|name| texts.iter().any(|text| is_same_name(text, name.trim()))) {
-            return Ok(false);
+            return Ok(Likeness::Data);
         }
         let own = named_columns(self.names.iter().map(String::as_str));
         let other = named_columns(texts.iter().copied());
         if own == other {
-            return Ok(true);
+            return Ok(if own.len() > 1 && texts == self.names { Likeness::Copy } else { Likeness::Doubtful });
         }
         let other_names = BTreeSet::from_iter(other.iter().map(|(_, name)| name));
         let has_all_names = own.iter().all(|(_, name)| other_names.contains(name));
@@ -112,7 +122,7 @@ impl Header {
         if has_all_names || follows_title {
             return Err(at_line(row.first_line, &HeaderError::Second(self.line)));
         }
-        Ok(false)
+        Ok(Likeness::Data)
     }
 
     /// Returns the position of the column `name`, or else of the only one whose name differs just in letter case.

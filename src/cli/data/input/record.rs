@@ -94,7 +94,7 @@ pub(crate) enum RecordError {
     DuplicateKey(String),
     #[error("the row looks like the totals of the table; remove it, or pass --allow-totals if it is a record")]
     Totals,
-    #[error("the row repeats the header")]
+    #[error("the row repeats the header, but could be data; remove the row, or rename a column of the header")]
     RepeatedHeader,
     #[error(
         "a quote at the start of a field needs --quotes csv, --quotes text or --quotes none; skipped through line {0}"

@@ -2,7 +2,7 @@
 
 use super::csv::{CsvRows, Quotes};
 use super::dump::{DumpRows, Enclosure};
-use super::header::Header;
+use super::header::{Header, Likeness};
 use super::numbers::{Numbers, json_number};
 use super::record::{JSON, Location, NewValue, Record, RecordError};
 use super::row::Rows;
@@ -103,10 +103,11 @@ impl TableRecords {
                 continue;
             }
             let location = Location::Line(row.first_line);
-            if self.header.is_repeated_by(&row, &self.template)? {
-                return Ok(Some((location, Record::Invalid(RecordError::RepeatedHeader))));
-            }
-            let record = row.fields.and_then(|fields| self.convert(fields)).unwrap_or_else(Record::Invalid);
+            let record = match self.header.compare(&row, &self.template)? {
+                Likeness::Data => row.fields.and_then(|fields| self.convert(fields)).unwrap_or_else(Record::Invalid),
+                Likeness::Copy => continue,
+                Likeness::Doubtful => Record::Invalid(RecordError::RepeatedHeader),
+            };
             return Ok(Some((location, record)));
         }
         Ok(self.notes.as_mut().and_then(Iterator::next).map(|note| (Location::Line(1), Record::Note(note))))

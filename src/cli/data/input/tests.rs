@@ -117,7 +117,6 @@ fn csv_rows_have_the_number_of_their_first_line() {
             "line 5: the row has 1 fields, but the header has 2",
             "line 6: the row has 3 fields",
             r#"line 7: the field "id" is empty"#,
-            "line 8: the row repeats the header",
             r#"line 9: 4 = {"id":"4","a":"5\" disk"}"#,
             r#"line 10: the field "a" is empty, which is ambiguous"#,
         ];
@@ -343,7 +342,7 @@ fn dump_that_is_not_one_table_with_a_header_is_refused() {
 
 #[test]
 fn ambiguous_backslashes_are_refused() {
-    for field in [r"\N", r"C:\new", r"a\\b", r"a\"] {
+    for field in [r"\N", r"C:\new", r"a\\b"] {
         let refused = ["line 2: a backslash needs --quotes text"];
         check("a.tsv --key {id}", format!("id\ta\n1\t{field}\n"), &refused);
         check("--key {id} --delimiter |", format!("id|a\n1|{field}\n"), &refused);
@@ -568,6 +567,30 @@ fn row_of_totals_is_reported_unless_it_is_allowed() {
     for last in ["Total,Paris", "admin,Bo", "A7,7"] {
         check("--key x/{id}", format!("id,a\n1,Ada\n{last}\n"), &["line 2: x/", "line 3: x/"]);
     }
+}
+
+#[test]
+fn header_of_a_joined_file_is_skipped_unless_it_could_be_data() {
+    for file in ["id,name\n", "\u{feff}id,name\r\n", "\u{feff}\"id\",\"name\"\n"] {
+        check("--key {id}", format!("{file}1,Ada\n{file}2,Bo\n"), &["line 2: 1 = ", "line 4: 2 = "]);
+    }
+    check("--key {id}", "id\nde\nid\n", &["line 2: de = ", "line 3: the row repeats the header"]);
+}
+
+#[test]
+fn backslash_at_the_end_of_a_field_is_kept_unless_it_can_be_an_escape() {
+    let folder = r#"line 2: 1 = {"id":"1","a":"D:\\""#;
+    for delimiter in [",", "\t", "|"] {
+        let check = |input: &str, expected: &[&str]| check("--key {id}", input.replace(',', delimiter), expected);
+        check("id,a\n1,D:\\\n\n", &[folder]);
+        check("id,a\r\n1,D:\\\r\n2,E:\\\r\n3,x", &[folder, "line 3: 2 = ", "line 4: 3 = "]);
+        check("id,a,b\n1,D:\\,x\n", &[folder]);
+    }
+    check("--key {id}", "id,a\n1,\"D:\\\"\n", &[folder]);
+    for rest in ["\nb", "\nb\\,c", "\n\n2,b", ",b"] {
+        check("--key {id}", format!("id,a\n1,a\\{rest}\n"), &["line 2: the backslashes look like the escapes"]);
+    }
+    check("--key {id}", "id\ta\n1\ta\\\nb\n", &["line 2: a backslash needs", "line 3: the row has 1 fields"]);
 }
 
 #[test]
