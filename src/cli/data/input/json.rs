@@ -118,6 +118,7 @@ fn parse(json: Vec<u8>, template: Option<&KeyTemplate>) -> Result<Record, Record
     }
     let fields = str::from_utf8(&json).ok().and_then(|text| text.parse::<JsonText>().ok()?.members());
     let fields = fields.ok_or_else(|| RecordError::Json("expected an object".into()))?;
+    check_not_wrapped(&fields)?;
     let Some(template) = template else {
         drop(json);
         return key_and_value(fields).map(Record::New);
@@ -145,6 +146,17 @@ fn is_exported(fields: &Fields) -> bool {
         return false;
     };
     siblings.iter().any(|sibling| sibling.contains_key("value_b64") || sibling.contains_key("content_type"))
+}
+
+/// Refuses the records in which Consul and etcd wrap a value, because neither they nor their `value` are that value.
+fn check_not_wrapped(fields: &Fields) -> Result<(), RecordError> {
+    let has = |names: &[&str]| names.iter().all(|name| fields.contains_key(*name));
+    if has(&["header", "kvs"]) || has(&["key", "create_revision", "mod_revision"]) {
+        return Err(RecordError::Etcd);
+    }
+    let is_exported =
+        fields.len() == 3 && has(&["key", "flags", "value"]) && take_base64(&mut fields.clone(), "value").is_ok();
+    if is_exported || has(&["Key", "LockIndex", "Value"]) { Err(RecordError::Consul) } else { Ok(()) }
 }
 
 fn key_and_value(mut fields: Fields) -> Result<NewValue, RecordError> {

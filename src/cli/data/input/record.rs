@@ -63,8 +63,21 @@ pub(crate) enum RecordError {
     ExpectedOneOf(&'static str),
     #[error("the metadata {0}")]
     Metadata(AttributeError),
-    #[error("unknown field {0:?}; to store whole lines, pass a template such as --key '{{key}}'")]
+    #[error(
+        "unknown field {0:?}; remove it, and rename \"value\" to \"value_b64\" if that is base64. A key template would instead \
+         store the whole object, undecoded"
+    )]
     UnknownField(String),
+    #[error(
+        "the record is from Consul, which encodes values in base64; to import them without their flags, convert the input with \
+         jq '.. | objects | {{key: (.key // .Key), value_b64: (.value // .Value // \"\")}}'"
+    )]
+    Consul,
+    #[error(
+        "the record is from etcd, which encodes keys and values in base64; to import them without their leases, convert the \
+         input with jq '.. | select(.mod_revision?) | {{key_b64: .key, value_b64: (.value // \"\")}}'"
+    )]
+    Etcd,
     #[error("the key has {0} bytes, but must have 1 to {MAX_KEY_BYTES}")]
     KeyLength(usize),
     #[error("the row has {found} fields, but the header has {expected}")]

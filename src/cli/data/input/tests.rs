@@ -594,6 +594,22 @@ fn backslash_at_the_end_of_a_field_is_kept_unless_it_can_be_an_escape() {
 }
 
 #[test]
+fn wrappers_of_consul_and_etcd_are_refused_with_their_conversion() {
+    let pair = r#"{"key":"YQ==","create_revision":2,"mod_revision":2,"version":1,"value":"Yg=="}"#;
+    for (input, source) in [
+        (r#"[{"key": "app/port", "flags": 0, "value": "ODA4MA=="}]"#, "Consul"),
+        (r#"[{"LockIndex":0,"Key":"app/","Flags":0,"Value":null}]"#, "Consul"),
+        (&format!(r#"{{"header":{{"revision":2}},"kvs":[{pair}],"count":1}}"#), "etcd"),
+        (pair, "etcd"),
+    ] {
+        for arguments in ["", "--key {key}"] {
+            check(arguments, input, &[&format!("line 1: the record is from {source}")]);
+        }
+    }
+    check("--key {key}", r#"{"key":"a","flags":0,"value":"on"}"#, &["line 1: a = {"]);
+}
+
+#[test]
 fn late_decimal_comma_refuses_a_file_with_tabs() {
     let english = "id\tn\n1\t1.23\n2\t950\n";
     check("--key {id} --numbers n", english, &[r#"line 2: 1 = {"id":"1","n":1.23}"#, "line 3: 2 = "]);
