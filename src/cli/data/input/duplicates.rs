@@ -27,6 +27,6 @@ impl Duplicates {
         if self.hashes.insert(self.hashes.hasher().hash_one(&value.key)) {
             return Ok((location, record));
         }
-        Ok((location, Record::Invalid(RecordError::DuplicateKey(shortened_key(&value.key).to_string()))))
+        Ok((location, Record::Invalid(RecordError::DuplicateKey(shortened_key(&value.key)))))
     }
 }

@@ -96,8 +96,8 @@ pub(crate) enum RecordError {
     )]
     AmbiguousDecimal { name: String, text: String },
     #[error(
-        "the field {0:?} is empty, which is ambiguous: pass --quotes csv to store such fields as \"\", or --quotes postgres to \
-         store them as null, which they are in the CSV of PostgreSQL"
+        "the field {0:?} is empty, which is ambiguous: for a spreadsheet, pass --quotes csv to store \"\", and for the CSV of \
+         PostgreSQL, --quotes postgres to store null. Other database dumps need --quotes text or --quotes mysql"
     )]
     AmbiguousEmpty(String),
     #[error(

@@ -139,8 +139,8 @@ impl TableRecords {
         if fields.len() > expected || self.columns.iter().skip(fields.len()).any(|column| !column.name.is_empty()) {
             return Err(RecordError::FieldCount { found: fields.len(), expected });
         }
-        // Nobody sees a stray space in a spreadsheet, or would find its key. With --quotes, fields are taken exactly.
-        if self.quotes.is_default() {
+        // Nobody sees a stray space in a spreadsheet, or would find its key. The fields of other programs are exact.
+        if self.quotes.is_default() || self.quotes == Quotes::Csv {
             for position in self.key_columns.values() {
                 if let Some(Some(text)) = fields.get_mut(*position) {
                     *text = text.trim().to_owned();

@@ -622,9 +622,10 @@ fn late_decimal_comma_refuses_a_file_with_tabs() {
 }
 
 #[test]
-fn spaces_around_a_key_field_are_removed_unless_quotes_are_named() {
+fn spaces_around_a_key_field_are_removed_only_from_a_spreadsheet() {
     check("--key u/{id}", "id,a\n7 ,b \n", &[r#"line 2: u/7 = {"id":"7","a":"b "}"#]);
-    check("--key u/{id} --quotes csv", "id,a\n7 ,b\n", &[r#"line 2: u/7  = {"id":"7 ","a":"b"}"#]);
+    check("--key u/{id} --quotes csv", "id,a\n7 ,\n", &[r#"line 2: u/7 = {"id":"7","a":""}"#]);
+    check("--key u/{id} --quotes postgres", "id,a\n7 ,b\n", &[r#"line 2: u/7  = {"id":"7 ","a":"b"}"#]);
 }
 
 #[test]
