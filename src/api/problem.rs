@@ -81,6 +81,8 @@ pub enum Code {
     HistoryGone,
     /// Namespace has keys.
     NamespaceNotEmpty,
+    /// Change needs a confirmation.
+    ConfirmationRequired,
     /// Key is locked by an exclusive transaction.
     Locked,
     /// Lock has another holder.
@@ -252,6 +254,7 @@ impl Code {
             Code::NoHistory => ("no_history", Status::BAD_REQUEST, "Key is not in a namespace with a history"),
             Code::HistoryGone => ("history_gone", Status::GONE, "History no longer has the changes"),
             Code::NamespaceNotEmpty => ("namespace_not_empty", Status::CONFLICT, "Namespace has keys"),
+            Code::ConfirmationRequired => ("confirmation_required", Status::CONFLICT, "Change needs a confirmation"),
             Code::Locked => ("locked", Status::LOCKED, "Key is locked by an exclusive transaction"),
             Code::LockHeld => ("lock_held", Status::CONFLICT, "Lock has another holder"),
             Code::LockLost => ("lock_lost", Status::CONFLICT, "Lock is lost"),

@@ -1,6 +1,6 @@
 //! `dunlin namespace`, `dunlin auth`, `dunlin user` and `dunlin token`: per-prefix settings and access control.
 
-use crate::namespace_file::{Apply, Listing};
+use crate::namespace_file::{Apply, ForceArgs, Listing};
 use crate::process::consistency::consistency_parser;
 use crate::process::exit::usage;
 use crate::process::password::read_password;
@@ -13,7 +13,7 @@ use bytesize::ByteSize;
 use clap::{Args, Subcommand};
 use dunlin_api::{
     Authentication, Consistency, EffectiveSetting, EffectiveSettings, Grant, NamespaceInfo, NamespacePatch, Namespaces,
-    NewToken, Page, ScopedToken, ScopedTokenRequest, TokenRequest, UserInfo, UserRequest, Users, ValueType,
+    NewToken, ScopedToken, ScopedTokenRequest, TokenRequest, UserInfo, UserRequest, Users, ValueType,
 };
 use dunlin_client::{Method, escaped};
 use dunlin_host::settings::parse_size;
@@ -147,9 +147,8 @@ pub(super) struct SetNamespace {
     /// Remove these settings, so that they are inherited
     #[arg(long, value_name = "SETTING,...", value_delimiter = ',', value_parser = SETTINGS)]
     unset: Vec<String>,
-    /// Change the TTL or the quota of the namespace '' although the cluster has keys
-    #[arg(long)]
-    force: bool,
+    #[command(flatten)]
+    force: ForceArgs,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -166,6 +165,8 @@ pub(super) struct ShowSettings {
 pub(super) struct RemoveNamespace {
     /// Key prefix, as shown by `dunlin namespace list`
     prefix: KeyPrefix,
+    #[command(flatten)]
+    force: ForceArgs,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -278,9 +279,9 @@ impl NamespaceCommand {
             Self::List(Listed { admin }) => admin.print("/admin/namespaces", Listing::to_table),
             Self::Export(Listed { admin }) => admin.print("/admin/namespaces", Listing::to_toml),
             Self::Apply(apply) => apply.run(),
-            Self::Remove(RemoveNamespace { prefix, admin }) => {
+            Self::Remove(RemoveNamespace { prefix, force, admin }) => {
                 let Namespaces { namespaces, .. } = admin.request(Method::GET, "/admin/namespaces", None)?;
-                admin.request::<()>(Method::DELETE, &namespace_path(&prefix), None)?;
+                admin.request::<()>(Method::DELETE, &force.add_to(&namespace_path(&prefix)), None)?;
                 report_reach(&admin, &prefix, &namespaces)
             }
         }
@@ -294,16 +295,8 @@ impl SetNamespace {
         let own = namespaces.iter().find(|other| other.prefix == *prefix);
         let before = own.map(|own| own.settings.clone()).unwrap_or_default();
         let changes = self.patch(before.indexes.as_deref().unwrap_or_default())?;
-        // An unset shell variable must not make the keys of other applications expire, or their writes fail.
-        let changes_ttl = self.ttl.is_some() && self.ttl != before.ttl_ms;
-        let changes_quota = self.max_bytes.is_some_and(|size| Some(size.as_u64()) != before.max_bytes);
-        if prefix.is_empty() && (changes_ttl || changes_quota) && !self.force {
-            let Page { items, next, .. } = admin.request(Method::GET, "/kv?limit=1", None)?;
-            if !items.is_empty() || next.is_some() {
-                bail!("the prefix is empty, so this would apply to all keys of the cluster; to do that, pass --force");
-            }
-        }
-        let set: Value = admin.request(Method::PATCH, &namespace_path(prefix), Some(json!(changes).to_string()))?;
+        let path = self.force.add_to(&namespace_path(prefix));
+        let set: Value = admin.request(Method::PATCH, &path, Some(json!(changes).to_string()))?;
         let listing: Listing = serde_json::from_value(json!({"namespaces": [set], "used_bytes": used_bytes}))?;
         admin.show(&set, &listing.to_table())?;
         report_reach(admin, prefix, &namespaces)
@@ -370,11 +363,11 @@ impl AddUser {
 
         let has_password = password.is_some() || before.as_ref().is_some_and(|user| user.has_password);
         let request = UserRequest { password, grants: Some(roles.clone()) };
+        // Another admin may have removed or created the user while the command waited for the password.
         if before.is_some() {
-            // The user may have been removed while the command waited for the password.
             update_user(&admin, &name, &request)?;
         } else {
-            admin.request::<()>(Method::PUT, &user_path(&name), Some(json!(request).to_string()))?;
+            admin.create(&user_path(&name), &request)?;
         }
         for grant in before.iter().flat_map(|user| &user.grants).filter(|old| !roles.contains(old)) {
             eprintln!("removed the role {grant}, because --role names all roles");

@@ -470,7 +470,8 @@ const SCENARIOS = {
     await fails(() => db.changes({ prefix: "h/", key: "h/a" }).next(), TypeError);
     await fails(() => db.changes({ prefix: "h/", since: "yesterday" }).next(), TypeError);
     await fails(() => db.changes({ prefix: "other/" }).next(), "no_history");
-    await db.setNamespace("h/", { history_ms: null });
+    await fails(() => db.setNamespace("h/", { history_ms: null }), "confirmation_required");
+    await db.setNamespace("h/", { history_ms: null }, { force: true });
     await fails(() => db.changes({ prefix: "h/", cursor: start.next }).next(), HistoryGoneError);
   },
 

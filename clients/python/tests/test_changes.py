@@ -47,7 +47,9 @@ def test_changes_have_their_values_and_resume_at_a_cursor(db: Any, key: str) -> 
     assert [*db.changes(key=prefix + "a", since=since)] == [put, delete]
     assert [*db.changes(prefix, since=since + timedelta(hours=1))] == []
 
-    db.set_namespace(prefix, history_ms=None)
+    with pytest.raises(errors.ConfirmationRequired):
+        db.set_namespace(prefix, history_ms=None)
+    db.set_namespace(prefix, history_ms=None, force=True)
     db.set_namespace(prefix, **HISTORY)
     with pytest.raises(errors.HistoryGone):
         [*db.changes(prefix, cursor=start.next, follow=True)]

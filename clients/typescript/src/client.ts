@@ -8,7 +8,7 @@ import { parse, parseExact, stringify } from "./json.js";
 import { count, deletePrefix, items } from "./listing.js";
 import { Locks, type Lock, type LockOptions } from "./lock.js";
 import { deleteNamespace, namespaces, setNamespace } from "./namespaces.js";
-import type { NamespaceChanges, NamespaceSettings } from "./namespaces.js";
+import type { NamespaceChanges, NamespaceOptions, NamespaceSettings } from "./namespaces.js";
 import { Nodes } from "./nodes.js";
 import { ABSENT, headersOf, type Abortable, type Attributes, type Conditions, type Expiry } from "./options.js";
 import type { BatchOptions, ListOptions, QueryOptions, Repeatable, UpdateOptions, WatchOptions } from "./options.js";
@@ -400,15 +400,13 @@ export class Dunlin {
   }
 
   /** Changes the given settings of a prefix, and creates its namespace if necessary. */
-  async setNamespace(prefix: string, changes: NamespaceChanges, options: Abortable = {}): Promise<void> {
-    checkFields(options, ["signal"]);
-    return this.#transport.send(setNamespace(prefix, changes, options.signal));
+  async setNamespace(prefix: string, changes: NamespaceChanges, options: NamespaceOptions = {}): Promise<void> {
+    return this.#transport.send(setNamespace(prefix, changes, options));
   }
 
   /** Removes all settings of a prefix, but not its keys. */
-  async deleteNamespace(prefix: string, options: Abortable = {}): Promise<void> {
-    checkFields(options, ["signal"]);
-    return this.#transport.send(deleteNamespace(prefix, options.signal));
+  async deleteNamespace(prefix: string, options: NamespaceOptions = {}): Promise<void> {
+    return this.#transport.send(deleteNamespace(prefix, options));
   }
 }
 

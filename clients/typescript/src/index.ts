@@ -3,7 +3,7 @@ export { Dunlin } from "./client.js";
 export { DunlinError, HistoryGoneError, OutcomeUnknownError, PreconditionFailedError } from "./errors.js";
 export { SiblingsError, UnavailableError, WrongClusterError, type ErrorCode, type Problem } from "./errors.js";
 export type { Lock, LockOptions } from "./lock.js";
-export type { NamespaceChanges, NamespaceSettings } from "./namespaces.js";
+export type { NamespaceChanges, NamespaceOptions, NamespaceSettings } from "./namespaces.js";
 export type * from "./options.js";
 export type { Comparison, Operation, OperationResult, Transaction, TransactionResult } from "./transaction.js";
 export type { ClientOptions } from "./transport.js";

@@ -176,6 +176,7 @@ export interface components {
       | "no_history"
       | "history_gone"
       | "namespace_not_empty"
+      | "confirmation_required"
       | "locked"
       | "lock_held"
       | "lock_lost"

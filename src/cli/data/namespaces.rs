@@ -7,6 +7,7 @@ use dunlin_api::{NamespaceChanges, NamespacePatch};
 use dunlin_client::{Method, Request, escaped};
 use dunlin_model::policy::{self, KeyPrefix};
 use dunlin_model::ring::PartitionRule;
+use dunlin_runtime::maintenance::restore::Existing;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -106,23 +107,25 @@ impl Patches {
         self.0.insert(escaped(prefix.as_bytes()), NamespacePatch(settings));
     }
 
-    /// Fails if the cluster would refuse the changes.
-    pub(crate) async fn check(&self, session: &Session) -> Result<()> {
-        send(session, &NamespaceChanges { namespaces: self.0.clone(), dry_run: true, ..Default::default() }).await
+    /// Fails if the cluster would refuse the changes. With [`Existing::Overwrite`], they may need a confirmation.
+    pub(crate) async fn check(&self, session: &Session, existing: Existing) -> Result<()> {
+        let changes = NamespaceChanges { namespaces: self.0.clone(), dry_run: true, ..Default::default() };
+        send(session, &changes, existing).await
     }
 
     /// Makes the changes, unless the cluster refuses any of them.
     pub(crate) async fn apply(&self, session: &Session) -> Result<()> {
-        send(session, &NamespaceChanges { namespaces: self.0.clone(), ..Default::default() }).await
+        send(session, &NamespaceChanges { namespaces: self.0.clone(), ..Default::default() }, Existing::Refuse).await
     }
 }
 
-async fn send(session: &Session, changes: &NamespaceChanges) -> Result<()> {
+async fn send(session: &Session, changes: &NamespaceChanges, existing: Existing) -> Result<()> {
     if changes.namespaces.is_empty() {
         return Ok(());
     }
     let response = session.send(|| Request::raw(Method::PATCH, "/admin/namespaces").json(changes)).await?;
-    ensure!(response.status.is_success(), "{}", describe_problem(&response));
+    let is_confirmed = existing == Existing::Overwrite && response.code().as_deref() == Some("confirmation_required");
+    ensure!(response.status.is_success() || is_confirmed, "{}", describe_problem(&response));
     Ok(())
 }
 

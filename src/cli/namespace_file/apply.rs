@@ -2,6 +2,7 @@
 
 use super::difference::{Difference, Unlisted};
 use super::file::NamespaceFile;
+use super::force::ForceArgs;
 use crate::process::exit::usage;
 use crate::remote::admin::AdminArgs;
 use anyhow::Result;
@@ -24,12 +25,14 @@ pub(crate) struct Apply {
     #[arg(long)]
     prune: bool,
     #[command(flatten)]
+    force: ForceArgs,
+    #[command(flatten)]
     admin: AdminArgs,
 }
 
 impl Apply {
     pub(crate) fn run(self) -> Result<()> {
-        let Apply { file, dry_run, prune, admin } = self;
+        let Apply { file, dry_run, prune, force, admin } = self;
         let file = NamespaceFile::load(&file).map_err(usage)?;
         let unlisted = if prune { Unlisted::Remove } else { Unlisted::Keep };
         let difference = Difference::new(&file, admin.request(Method::GET, PATH, None)?, unlisted).map_err(usage)?;
@@ -42,7 +45,7 @@ impl Apply {
         if request.namespaces.is_empty() && request.remove.is_empty() {
             return Ok(());
         }
-        admin.request::<IgnoredAny>(Method::PATCH, PATH, Some(json!(request).to_string()))?;
+        admin.request::<IgnoredAny>(Method::PATCH, &force.add_to(PATH), Some(json!(request).to_string()))?;
         eprintln!("{}", if dry_run { "dry run: the changes are valid, and were not made" } else { "applied" });
         Ok(())
     }

@@ -10,6 +10,7 @@ use dunlin_api::{ClusterStatus, MemberStatus, Ready};
 use dunlin_client::{Method, Request, Response, StatusCode};
 use dunlin_model::base::{KeyPrefix, shortened_key};
 use futures_util::future::join_all;
+use hyper::header::IF_NONE_MATCH;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -64,17 +65,31 @@ impl AdminArgs {
         self.parse(path, &self.send(method, path, body)?)
     }
 
+    /// Puts `body` at `path`, unless that exists.
+    pub(crate) fn create(&self, path: &str, body: &impl Serialize) -> Result<()> {
+        let put = Request::raw(Method::PUT, path).json(body);
+        let mut response = self.execute(path, put.clone().header(IF_NONE_MATCH, "*"))?;
+        // During an upgrade, a node of release 0.4.0 refuses the condition.
+        if response.problem().is_some_and(|problem| problem.parameter.as_deref() == Some("If-None-Match")) {
+            response = self.execute(path, put)?;
+        }
+        self.parse(path, &response)
+    }
+
     /// Sends a request and returns the response, whatever its status.
     ///
     /// A request for one of the [`LOCAL_PATHS`] goes to the first node that responds. If it is a read, it goes to another node
     /// if that one has failed since. Other requests also leave a node that is unavailable.
     pub(crate) fn send(&self, method: Method, path: &str, body: Option<String>) -> Result<Response> {
-        let failed = |error: String| self.error(path, &error);
         let request = Request::raw(method, path);
-        let request = match body {
-            Some(body) => request.body(body),
-            None => request,
-        };
+        match body {
+            Some(body) => self.execute(path, request.body(body)),
+            None => self.execute(path, request),
+        }
+    }
+
+    fn execute(&self, path: &str, request: Request) -> Result<Response> {
+        let failed = |error: String| self.error(path, &error);
         let client = self.connection.client().map_err(|error| failed(error.to_string()))?;
         let send = async {
             let node = *self.node.get_or_try_init(|| first_responding(&client)).await?;
@@ -124,6 +139,7 @@ impl AdminArgs {
     /// The message has the URL only if there is just one, and it has no credentials. The end of the path can be a key.
     fn error(&self, path: &str, reason: &str) -> anyhow::Error {
         let url = Some(self.connection.url()).filter(|url| !url.contains([',', '@', '?'])).unwrap_or_default();
+        let path = path.split_once('?').map_or(path, |(path, _)| path);
         let name_at = path.match_indices('/').nth(2).map_or(path.len(), |(at, _)| at + 1);
         let (route, name) = path.split_at(name_at);
         let name = name.parse::<KeyPrefix>().map(|name| shortened_key(name.as_bytes())).unwrap_or_default();

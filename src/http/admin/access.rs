@@ -1,6 +1,7 @@
 //! `/admin/auth`, `/admin/users`, `/admin/tokens` and `/admin/certificates`.
 
 use crate::audit::with_change;
+use crate::protocol::endpoint::{Example, Kind, Location, Parameter};
 use crate::protocol::path;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
@@ -13,12 +14,20 @@ use dunlin_api::{
 use dunlin_service::auth::{AnonymousAccess, Certificate};
 use dunlin_service::policies::{AccessAdmin, AccessError};
 use hyper::StatusCode;
-use hyper::header::CACHE_CONTROL;
+use hyper::header::{CACHE_CONTROL, IF_NONE_MATCH};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 /// Large enough for a user with the maximum number of grants.
 const MAX_BODY_BYTES: usize = 64 << 10;
+
+pub(super) const IF_ABSENT: Parameter = Parameter {
+    name: "If-None-Match",
+    location: Location::Header,
+    kind: Kind::OneOf(&["*"]),
+    example: Example::Value("*"),
+    description: "Fail with 412 if it exists already.",
+};
 
 /// Get whether authentication is on
 #[utoipa::path(get, path = "/admin/auth", tag = "access", responses(
@@ -89,7 +98,11 @@ pub(super) async fn set_user(request: ApiRequest) -> Result<Response, Problem> {
     let name: String = name(&request)?;
     let user: UserRequest = parse_with_grants(&body.value)?;
     let change = json!({"user": name, "set": user.redacted()});
-    admin.set_user(&name, user).await?;
+    if only_creates(&request) {
+        admin.create_user(&name, user).await?;
+    } else {
+        admin.set_user(&name, user).await?;
+    }
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
 }
 
@@ -227,6 +240,11 @@ pub(super) async fn revoke_certificate(request: ApiRequest) -> Result<Response, 
 pub(super) fn policy_admin(request: &ApiRequest) -> Result<&AccessAdmin, Problem> {
     request.state.service.authenticator().authorize_policy_change(&request.caller)?;
     Ok(&request.state.admin()?.access)
+}
+
+/// Returns whether the request has `If-None-Match: *`. Users and namespaces have no ETags, so no other value matches them.
+pub(super) fn only_creates(request: &ApiRequest) -> bool {
+    request.head.headers.get_all(IF_NONE_MATCH).iter().any(|value| value == "*")
 }
 
 /// Parses a JSON body. The error does not quote the offending value, which could be a password.

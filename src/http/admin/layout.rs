@@ -32,7 +32,7 @@ const KEEP: Parameter = Parameter {
     ..FORCE
 };
 
-const FORCE: Parameter = Parameter {
+pub(super) const FORCE: Parameter = Parameter {
     name: "force",
     location: Location::Query,
     kind: Kind::Boolean,
@@ -153,7 +153,7 @@ pub(super) async fn upgrade_cluster(request: ApiRequest) -> Result<Response, Pro
     Ok(with_change(response::json(StatusCode::OK, &upgraded), json!(upgraded)))
 }
 
-fn force(request: &ApiRequest) -> Result<Force, Problem> {
+pub(super) fn force(request: &ApiRequest) -> Result<Force, Problem> {
     Ok(options(request, &FORCEABLE)?.0)
 }
 

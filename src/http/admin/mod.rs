@@ -6,6 +6,7 @@ mod backup;
 mod commits;
 mod histories;
 mod layout;
+mod losses;
 mod metrics;
 mod namespace_plan;
 mod namespaces;

@@ -1,7 +1,8 @@
 //! `/admin/namespaces`.
 
-use super::access::{check_no_wildcard, parse_json, policy_admin};
+use super::access::{check_no_wildcard, only_creates, parse_json, policy_admin};
 use super::histories::{record_gap, record_start};
+use super::losses::{Removals, check_confirmed};
 use super::namespace_plan::NamespacePlan;
 use super::strong::invalid;
 use crate::audit::{with_change, without_audit};
@@ -14,7 +15,7 @@ use dunlin_api::{
 };
 use dunlin_core::replication::{Options, Sloppiness};
 use dunlin_model::policy::{KeyPrefix, MAX_DOCUMENT_BYTES, Namespace, PolicyEdit};
-use dunlin_model::ring::Layout;
+use dunlin_model::ring::{Layout, SchemaChange};
 use dunlin_service::kv::KeyValueService;
 use dunlin_service::policies::AccessError;
 use dunlin_service::prefixes::Switch;
@@ -22,6 +23,7 @@ use dunlin_service::usage::UsageScope;
 use hyper::StatusCode;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use tokio::sync::Mutex;
 
 /// Large enough for the maximum number of indexes.
 const MAX_BODY_BYTES: usize = 64 << 10;
@@ -90,6 +92,7 @@ pub(super) async fn update_namespaces(request: ApiRequest) -> Result<Response, P
         if must_exist && has_entry { PolicyEdit::Update(fields) } else { PolicyEdit::Upsert(fields) }
     })?;
     request.state.admin()?.prefixes.check(service, &switches).await?;
+    check_confirmed(&request, &switches, &results, Removals::Implied).await?;
     if dry_run || switches.is_empty() {
         return Ok(without_audit(response::json(StatusCode::OK, &NamespaceList { namespaces: results })));
     }
@@ -161,7 +164,7 @@ pub(super) async fn set_namespace(request: ApiRequest) -> Result<Response, Probl
     for field in Namespace::FIELDS {
         patch.0.entry(field).or_insert(Value::Null);
     }
-    patch_namespace(&request, patch).await
+    patch_namespace(&request, patch, Removals::Implied).await
 }
 
 /// Change settings of a namespace
@@ -176,7 +179,7 @@ pub(super) async fn set_namespace(request: ApiRequest) -> Result<Response, Probl
 )]
 pub(super) async fn update_namespace(request: ApiRequest) -> Result<Response, Problem> {
     let patch = parse_json(&request.read_body(MAX_BODY_BYTES).await?.value)?;
-    patch_namespace(&request, patch).await
+    patch_namespace(&request, patch, Removals::Named).await
 }
 
 /// Remove a namespace
@@ -194,21 +197,40 @@ pub(super) async fn remove_namespace(request: ApiRequest) -> Result<Response, Pr
         request.state.admin()?.access.check_namespace_exists(&switch.prefix)?;
     }
     let change = json!({"namespace": switch.prefix, "removed": true});
-    execute(&request, &[switch], &[]).await?;
+    let switches = [switch];
+    check_confirmed(&request, &switches, &[], Removals::Implied).await?;
+    execute(&request, &switches, &[]).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
 }
 
-async fn patch_namespace(request: &ApiRequest, patch: NamespacePatch) -> Result<Response, Problem> {
+async fn patch_namespace(request: &ApiRequest, patch: NamespacePatch, removals: Removals) -> Result<Response, Problem> {
+    /// Held from the check that a namespace is absent until it exists.
+    static CREATING: Mutex<()> = Mutex::const_new(());
     check_no_wildcard(request.raw_path_parameter())?;
     let prefix = prefix(request)?;
+    let creating = if only_creates(request) { Some(CREATING.lock().await) } else { None };
+    if creating.is_some() {
+        check_absent(request, &prefix)?;
+    }
     let mut change = patch.0.clone();
     change.retain(|name, _| SCHEMA_FIELDS.contains(&name.as_str()));
     let plan =
         plan(request, &BTreeSet::new(), [(prefix.clone(), patch)].into(), |_, fields| PolicyEdit::Upsert(fields))?;
+    check_confirmed(request, &plan.switches, &plan.results, removals).await?;
     execute(request, &plan.switches, &plan.histories).await?;
     let info = describe(&request.state.service, prefix);
     change.extend([("namespace".into(), json!(info.prefix)), ("rules".into(), json!(info.settings))]);
     Ok(with_change(response::json(StatusCode::OK, &info), change.into()))
+}
+
+/// Fails if the namespace exists, or if another node is giving it a schema.
+fn check_absent(request: &ApiRequest, prefix: &KeyPrefix) -> Result<(), Problem> {
+    let layout = request.state.admin()?.prefixes.layout();
+    let is_pending = SchemaChange::pending_prefixes(&layout).any(|pending| pending == prefix);
+    if is_pending || all_prefixes(&request.state.service).contains(prefix) {
+        return Err(AccessError::Exists(format!("namespace {prefix:?}")).into());
+    }
+    Ok(())
 }
 
 fn plan(

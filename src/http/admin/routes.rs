@@ -1,5 +1,6 @@
 //! The operator routes, with their roles and error codes.
 
+use super::losses::{CONFIRM, CONFIRMABLE};
 use super::{access, admission, backup, commits, layout, metrics, namespaces, status, strong};
 use crate::protocol::endpoint::{Endpoint, KEY, Scope};
 use crate::routing::{BODY_ERRORS, KEY_ERRORS, ResponseHeader, Route};
@@ -13,6 +14,8 @@ const CLUSTER: Endpoint = Endpoint::new("cluster", Role::Metrics);
 const DISCOVERY: Endpoint = Endpoint { scope: Scope::PerKey, ..CLUSTER };
 const READER: Endpoint = Endpoint { role: Role::Read, ..DISCOVERY };
 const ADMIN: Endpoint = Endpoint::new("admin", Role::Admin);
+const SET_USER: Endpoint = Endpoint { parameters: &[access::IF_ABSENT], ..ADMIN };
+const SET_NAMESPACE: Endpoint = Endpoint { parameters: &[CONFIRM, access::IF_ABSENT], ..ADMIN };
 
 const CREDENTIALS_HEADERS: &[ResponseHeader] = &[ResponseHeader {
     name: "ETag",
@@ -28,7 +31,7 @@ const NODE_ERRORS: &[Code] = &[Code::NotFound, Code::PreconditionFailed];
 const NAME_ERRORS: &[Code] = &[Code::KeyEncoding];
 const REMOVE_ADMIN_ERRORS: &[Code] = &[Code::NotFound, Code::PreconditionFailed];
 const NAMESPACE_ERRORS: &[&[Code]] =
-    &[NAME_ERRORS, BODY_ERRORS, POLICY_ERRORS, STRONG_ERRORS, &[Code::NamespaceNotEmpty]];
+    &[NAME_ERRORS, BODY_ERRORS, POLICY_ERRORS, STRONG_ERRORS, &[Code::NamespaceNotEmpty, Code::ConfirmationRequired]];
 const USER_ERRORS: &[&[Code]] = &[NAME_ERRORS, BODY_ERRORS, POLICY_ERRORS, &[Code::NotFound]];
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -70,7 +73,7 @@ pub(crate) fn routes() -> Vec<Route> {
             &[Code::PreconditionFailed],
         ]),
         Route::new(ADMIN, routes!(access::list_users)),
-        Route::new(ADMIN, routes!(access::set_user)).errors(USER_ERRORS),
+        Route::new(SET_USER, routes!(access::set_user)).errors(USER_ERRORS).errors(&[&[Code::PreconditionFailed]]),
         Route::new(ADMIN, routes!(access::update_user)).errors(USER_ERRORS),
         Route::new(ADMIN, routes!(access::remove_user)).errors(&[NAME_ERRORS, POLICY_ERRORS, REMOVE_ADMIN_ERRORS]),
         Route::new(ADMIN, routes!(access::list_tokens)),
@@ -101,15 +104,17 @@ fn namespace_routes() -> Vec<Route> {
     vec![
         Route::new(ADMIN, routes!(namespaces::list_namespaces)),
         Route::new(READER, routes!(namespaces::list_readable_namespaces)),
-        Route::new(ADMIN, routes!(namespaces::update_namespaces)).errors(NAMESPACE_ERRORS).errors(&[&[Code::NotFound]]),
+        Route::new(CONFIRMABLE, routes!(namespaces::update_namespaces))
+            .errors(NAMESPACE_ERRORS)
+            .errors(&[&[Code::NotFound]]),
         Route::new(ADMIN, routes!(namespaces::get_effective_settings)).errors(&[NAME_ERRORS]),
-        Route::new(ADMIN, routes!(namespaces::set_namespace)).errors(NAMESPACE_ERRORS),
-        Route::new(ADMIN, routes!(namespaces::update_namespace)).errors(NAMESPACE_ERRORS),
-        Route::new(ADMIN, routes!(namespaces::remove_namespace)).errors(&[
+        Route::new(SET_NAMESPACE, routes!(namespaces::set_namespace)).errors(NAMESPACE_ERRORS),
+        Route::new(SET_NAMESPACE, routes!(namespaces::update_namespace)).errors(NAMESPACE_ERRORS),
+        Route::new(CONFIRMABLE, routes!(namespaces::remove_namespace)).errors(&[
             NAME_ERRORS,
             POLICY_ERRORS,
             STRONG_ERRORS,
-            &[Code::NotFound, Code::NamespaceNotEmpty],
+            &[Code::NotFound, Code::NamespaceNotEmpty, Code::ConfirmationRequired],
         ]),
     ]
 }

@@ -420,7 +420,9 @@ impl From<AccessError> for Problem {
             AccessError::Invalid(_) | AccessError::Policy(PolicyError::Name(_) | PolicyError::Value(_)) => {
                 Code::ParameterInvalid
             }
-            AccessError::LastAdmin(_) | AccessError::OtherRestore(_) => Code::PreconditionFailed,
+            AccessError::Exists(_) | AccessError::LastAdmin(_) | AccessError::OtherRestore(_) => {
+                Code::PreconditionFailed
+            }
             AccessError::Policy(full @ (PolicyError::TooMany(_) | PolicyError::TooLarge(_) | PolicyError::Full(_))) => {
                 let problem = Problem::new(Code::LimitExceeded, error.to_string());
                 return problem.with(|details| details.limit = full.exceeded_limit().map(Limit::Number));

@@ -22,7 +22,7 @@ use dunlin_runtime::cluster::control_handle::ControlHandle;
 use dunlin_runtime::cluster::reports::ReportExchange;
 use dunlin_runtime::cluster::restores::policy_of_restore;
 use dunlin_runtime::handle::ConsistencyMap;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, json};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard, Semaphore};
@@ -68,6 +68,14 @@ pub struct AccessAdmin {
 enum Lifetime {
     Permanent,
     Expiring,
+}
+
+/// What a write of a user expects to find.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Expected {
+    Absent,
+    Present,
+    Either,
 }
 
 impl AccessAdmin {
@@ -143,46 +151,48 @@ impl AccessAdmin {
 
     /// Creates or updates a user.
     pub async fn set_user(&self, name: &str, request: UserRequest) -> Result<(), AccessError> {
-        check_user_name(name)?;
         if self.authenticator.rules().users.contains_key(name) {
             return self.update_user(name, request).await;
         }
-        if request.grants.is_none() {
-            let reason = format!("user {name:?} does not exist, and a new user needs grants: [{{\"role\": ...}}]");
-            return Err(AccessError::Invalid(reason));
-        }
-        self.write_user(name, request, PolicyEdit::Upsert).await
+        self.write_user(name, request, Expected::Either).await
+    }
+
+    /// Creates a user. Fails if it exists.
+    pub async fn create_user(&self, name: &str, request: UserRequest) -> Result<(), AccessError> {
+        self.write_user(name, request, Expected::Absent).await
     }
 
     /// Changes the given fields of a user. Fails if the user does not exist, or is removed first.
     pub async fn update_user(&self, name: &str, request: UserRequest) -> Result<(), AccessError> {
-        check_user_name(name)?;
-        match self.write_user(name, request, PolicyEdit::Update).await {
+        match self.write_user(name, request, Expected::Present).await {
             Err(AccessError::Policy(PolicyError::Removed)) => Err(AccessError::NotFound(format!("user {name:?}"))),
             result => result,
         }
     }
 
-    async fn write_user(
-        &self,
-        name: &str,
-        request: UserRequest,
-        edit: fn(Map<String, Value>) -> PolicyEdit,
-    ) -> Result<(), AccessError> {
+    async fn write_user(&self, name: &str, request: UserRequest, expected: Expected) -> Result<(), AccessError> {
+        check_user_name(name)?;
         let mut fields = Map::new();
         if let Some(password) = request.password {
             let current = self.authenticator.rules().users.get(name).and_then(|user| user.password.clone());
             fields.insert("password".into(), json!(hash_password(password, current).await?));
         }
         let checking = self.checking.lock().await;
+        if expected == Expected::Absent && self.authenticator.rules().users.contains_key(name) {
+            return Err(AccessError::Exists(format!("user {name:?}")));
+        }
         if let Some(grants) = request.grants {
             self.check_grants(&policy_of_user(name), &grants, Lifetime::Permanent)?;
             fields.insert("grants".into(), json!(grants));
+        } else if expected != Expected::Present {
+            let reason = format!("user {name:?} does not exist, and a new user needs grants: [{{\"role\": ...}}]");
+            return Err(AccessError::Invalid(reason));
         }
         if let Some(removed_at) = self.last_possible_removal(name) {
             fields.insert("certificates_from".into(), json!(removed_at));
         }
-        self.apply_checked(checking, self.with_authentication_on(vec![(policy_of_user(name), edit(fields))])).await
+        let edit = if expected == Expected::Present { PolicyEdit::Update(fields) } else { PolicyEdit::Upsert(fields) };
+        self.apply_checked(checking, self.with_authentication_on(vec![(policy_of_user(name), edit)])).await
     }
 
     /// Returns the latest time at which an earlier user with this name may have been removed.

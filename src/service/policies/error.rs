@@ -9,6 +9,9 @@ pub enum AccessError {
     /// The user, token or namespace does not exist.
     #[error("{0} does not exist")]
     NotFound(String),
+    /// The user or namespace that was to be created exists.
+    #[error("{0} already exists, so nothing was changed")]
+    Exists(String),
     /// The request is invalid.
     #[error("{0}")]
     Invalid(String),

@@ -16,7 +16,7 @@ fn turn_history_on(node: &Node) {
 }
 
 fn turn_history_off() -> Request {
-    set_namespace("h/", &json!({"consistency": "strong"}))
+    set_namespace("h/", &json!({"consistency": "strong"})).query("force", "true")
 }
 
 fn values(output: &str) -> Vec<String> {

@@ -82,7 +82,7 @@ fn full_namespace_refuses_every_write_that_grows_the_data() {
     expect(204, node.send(Request::delete(b"q/inner/large")));
     wait_for_usage(&node, "q/", MIB);
     (0..2).for_each(|_| drop(expect(200, node.send(commit.clone()))));
-    expect(200, node.send(set_namespace("", &json!({"max_bytes": MIB}))));
+    expect(200, node.send(set_namespace("", &json!({"max_bytes": MIB})).query("force", "true")));
     expect_problem(507, "quota_exceeded", node.send(post("/kv", &Value::Null)));
 }
 

@@ -2,6 +2,7 @@
 
 mod access;
 mod backup;
+mod confirmations;
 mod continuous_backup;
 mod drain;
 mod export;

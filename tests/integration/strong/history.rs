@@ -109,7 +109,7 @@ fn cursor_that_would_miss_changes_is_gone() {
     assert_eq!(expect(200, node.send(since.clone())).json().unwrap()["changes"].as_array().unwrap().len(), 2);
     assert_eq!(summary(&page(&node, &[("prefix", "s/"), ("cursor", &cursor)]).0), ["put s/a 1>2"]);
 
-    expect(200, node.send(patch_namespace("s/", &json!({"history_ms": 1_000}))));
+    expect(200, node.send(patch_namespace("s/", &json!({"history_ms": 1_000})).query("force", "true")));
     let gone = wait_for("the retention", || Some(node.send(resume.clone())).filter(|response| response.status != 200));
     expect_problem(410, "history_gone", gone);
     expect_problem(410, "history_gone", node.send(since.clone()));
@@ -122,7 +122,7 @@ fn cursor_that_would_miss_changes_is_gone() {
     expect(200, node.send(since_last.clone()));
     expect_problem(410, "history_gone", node.send(since));
     for history_ms in [json!(null), json!(3_600_000)] {
-        expect(200, node.send(patch_namespace("s/", &json!({"history_ms": history_ms}))));
+        expect(200, node.send(patch_namespace("s/", &json!({"history_ms": history_ms})).query("force", "true")));
         expect_problem(410, "history_gone", node.send(changes(&[("prefix", "s/"), ("cursor", &cursor)])));
     }
     expect_problem(410, "history_gone", node.send(since_last));

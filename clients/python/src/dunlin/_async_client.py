@@ -665,13 +665,16 @@ class AsyncClient(Connection):
         """Returns the settings of each namespace by its prefix. The methods for namespaces need the role `admin`."""
         return await self._run(list_namespaces(self._operations))
 
-    async def set_namespace(self, prefix: str | bytes, **settings: object) -> None:
-        """Changes the given settings of a prefix, which have the names of the HTTP API. `None` removes a setting."""
-        await self._run(change_namespace(self._operations, prefix, settings))
+    async def set_namespace(self, prefix: str | bytes, *, force: bool = False, **settings: object) -> None:
+        """Changes the given settings of a prefix, which have the names of the HTTP API. `None` removes a setting.
 
-    async def delete_namespace(self, prefix: str | bytes) -> None:
-        """Removes all settings of a prefix, but not its keys."""
-        await self._run(change_namespace(self._operations, prefix, None))
+        `force` confirms a change that otherwise raises `ConfirmationRequired`, such as the end of a history.
+        """
+        await self._run(change_namespace(self._operations, prefix, settings, force))
+
+    async def delete_namespace(self, prefix: str | bytes, *, force: bool = False) -> None:
+        """Removes all settings of a prefix, but not its keys. `force` is that of `set_namespace`."""
+        await self._run(change_namespace(self._operations, prefix, None, force))
 
     async def close(self) -> None:
         """Closes the connection pools of this process, which clients from `with_options` share."""

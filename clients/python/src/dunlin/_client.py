@@ -666,13 +666,16 @@ class Client(Connection):
         """Returns the settings of each namespace by its prefix. The methods for namespaces need the role `admin`."""
         return self._run(list_namespaces(self._operations))
 
-    def set_namespace(self, prefix: str | bytes, **settings: object) -> None:
-        """Changes the given settings of a prefix, which have the names of the HTTP API. `None` removes a setting."""
-        self._run(change_namespace(self._operations, prefix, settings))
+    def set_namespace(self, prefix: str | bytes, *, force: bool = False, **settings: object) -> None:
+        """Changes the given settings of a prefix, which have the names of the HTTP API. `None` removes a setting.
 
-    def delete_namespace(self, prefix: str | bytes) -> None:
-        """Removes all settings of a prefix, but not its keys."""
-        self._run(change_namespace(self._operations, prefix, None))
+        `force` confirms a change that otherwise raises `ConfirmationRequired`, such as the end of a history.
+        """
+        self._run(change_namespace(self._operations, prefix, settings, force))
+
+    def delete_namespace(self, prefix: str | bytes, *, force: bool = False) -> None:
+        """Removes all settings of a prefix, but not its keys. `force` is that of `set_namespace`."""
+        self._run(change_namespace(self._operations, prefix, None, force))
 
     def close(self) -> None:
         """Closes the connection pools of this process, which clients from `with_options` share."""

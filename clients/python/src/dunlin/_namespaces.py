@@ -20,12 +20,14 @@ def list_namespaces(operations: Operations) -> Steps[dict[str, dict[str, Any]]]:
     return {key_text(unquote_to_bytes(each.pop("prefix"))): each for each in response.json()["namespaces"]}
 
 
-def change_namespace(operations: Operations, prefix: str | bytes, changes: Mapping[str, object] | None) -> Steps[None]:
+def change_namespace(
+    operations: Operations, prefix: str | bytes, changes: Mapping[str, object] | None, force: bool
+) -> Steps[None]:
     """Changes some settings, or removes all if `changes` is `None`."""
     if not key_bytes(prefix):
         raise ValueError("an empty prefix would apply to all keys")
     # The server refuses an unescaped `*`, which is usually meant as a wildcard.
-    path = "/admin/namespaces/" + quote(key_bytes(prefix), safe="*")
+    path = "/admin/namespaces/" + quote(key_bytes(prefix), safe="*") + ("?force=true" if force else "")
     # A change of the schema responds only when all nodes have adopted it.
     request = Request("DELETE", path, MAX_TIMEOUT_SECONDS, results=frozenset({200, 204}), writes=True)
     if changes is not None:

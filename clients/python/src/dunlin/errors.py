@@ -149,6 +149,10 @@ class NamespaceNotEmpty(DunlinError, code="namespace_not_empty"):
     """A prefix that has keys cannot become strong, or get a type or partition keys."""
 
 
+class ConfirmationRequired(DunlinError, code="confirmation_required"):
+    """The change of a namespace would lose data, and was not made. `force=True` confirms it."""
+
+
 class WrongType(DunlinError, code="wrong_type"):
     """The key is a counter, which takes only increments and deletes. Nothing was written."""
 

@@ -53,7 +53,7 @@ impl NamespaceChanges {
         }
         // A schema can change back only after the deletes. It has been valid in this cluster, so it needs no check.
         if changes.retyped.is_empty() {
-            changes.patches.check(session).await?;
+            changes.patches.check(session, existing).await?;
         }
         Ok(changes)
     }

@@ -1,6 +1,6 @@
 // The users and tokens, and the forms that create them.
 
-import { get, isAnonymous, sendsCredentials, serverNow, send, session, signIn } from '../lib/api.js';
+import { get, IF_ABSENT, isAnonymous, sendsCredentials, serverNow, send, session, signIn } from '../lib/api.js';
 import { fromPercent, fromTypedPrefix, toDisplay, toPercent, toTypedPrefix } from '../lib/bytes.js';
 import { confirm, Dialog, openDialog, showSecret, toast } from '../lib/dialogs.js';
 import { DURATION_PATTERN, parseDuration } from '../lib/format.js';
@@ -49,8 +49,7 @@ function confirmRemoval({ action, name, facts, path, resource }) {
 
 function Users() {
   const resource = useResource(() => get('admin/users'), [], REFRESH_MS);
-  const edit = (user) =>
-    openDialog(html`<${UserForm} user=${user} all=${resource.data?.users ?? []} onSaved=${resource.reload} />`);
+  const edit = (user) => openDialog(html`<${UserForm} user=${user} onSaved=${resource.reload} />`);
   const remove = ({ name, grants }) =>
     confirmRemoval({
       action: 'Remove',
@@ -147,20 +146,18 @@ function useGrants(initial = [{ role: isAnonymous() ? 'admin' : 'read' }]) {
   return [rows, controls];
 }
 
-function UserForm({ user, all, onSaved }) {
+function UserForm({ user, onSaved }) {
   const [rows, grantControls] = useGrants(user?.grants);
   const [initialRows] = useState(rows);
   async function save({ name = user.name, password }) {
     const grants = grantsOf(rows);
-    if (!user && all.some((other) => other.name === name)) throw new Error('This user already exists.');
     // Without the new password, the next request of the console would be rejected.
     const needsSignIn = password && (isAnonymous() || (isCaller(`user ${name}`) && sendsCredentials()));
     // Another admin may have changed the roles, or removed the user, since the form was opened.
     const keepsGrants = user && JSON.stringify(grants) === JSON.stringify(grantsOf(initialRows));
-    await send(user ? 'PATCH' : 'PUT', `admin/users/${encodeURIComponent(name)}`, {
-      password: password || undefined,
-      grants: keepsGrants ? undefined : grants,
-    });
+    const path = `admin/users/${encodeURIComponent(name)}`;
+    const body = { password: password || undefined, grants: keepsGrants ? undefined : grants };
+    await (user ? send('PATCH', path, body) : send('PUT', path, body, IF_ABSENT));
     if (needsSignIn) await signIn({ name, password });
     toast(`Saved user ${name}`);
     onSaved();

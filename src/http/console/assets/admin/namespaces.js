@@ -1,8 +1,8 @@
 // The namespaces, and the form that creates or changes one.
 
-import { get, send } from '../lib/api.js';
+import { get, IF_ABSENT, send } from '../lib/api.js';
 import { fromDisplay, fromPercent, fromTypedPrefix, toDisplay, toPercent } from '../lib/bytes.js';
-import { confirm, Dialog, openDialog, toast } from '../lib/dialogs.js';
+import { Dialog, openDialog, toast } from '../lib/dialogs.js';
 import { duration, DURATION_PATTERN, parseDuration, size } from '../lib/format.js';
 import { link } from '../lib/route.js';
 import { html, useResource, useState } from '../lib/view.js';
@@ -30,21 +30,19 @@ async function load() {
   }));
 }
 
+/** Another admin may have removed the namespace, which these changes alone must not bring back. */
+async function update(prefix, changes, query) {
+  const body = { namespaces: { [toPercent(prefix)]: changes }, must_exist: true };
+  await send('PATCH', `admin/namespaces${query}`, body).catch((error) => {
+    throw error.status === 404 ? new Error('Nothing was saved, because the namespace has been removed.') : error;
+  });
+}
+
 export function NamespacesPage() {
   const resource = useResource(load, [], REFRESH_MS);
   const edit = (namespace) =>
     openDialog(html`<${NamespaceForm} namespace=${namespace} all=${resource.data ?? []} onSaved=${resource.reload} />`);
-  const remove = ({ prefix }) =>
-    confirm({
-      title: 'Remove this namespace?',
-      text: html`The settings of <code>${nameOf(prefix)}</code> will be removed. Its keys are not deleted.`,
-      action: 'Remove',
-      async run() {
-        await send('DELETE', pathOf(prefix));
-        toast('Removed the namespace');
-        resource.reload();
-      },
-    });
+  const remove = ({ prefix }) => openDialog(html`<${RemovalForm} prefix=${prefix} onRemoved=${resource.reload} />`);
   const columns = {
     Prefix: ({ prefix }) => html`<a class="mono" href=${link('keys', { prefix })}>${nameOf(prefix)}</a>`,
     Consistency: ({ consistency }) =>
@@ -90,6 +88,39 @@ export function NamespacesPage() {
     <//>`;
 }
 
+/**
+ * A `Dialog` whose `onSubmit` also gets the query of its request. If the node refuses a loss, the dialog shows it, and
+ * only the button `overrideLabel` confirms it. Any input withdraws that offer, because the loss may then be another.
+ */
+function GuardedDialog({ overrideLabel, onSubmit, children, ...properties }) {
+  const [loss, setLoss] = useState(null);
+  async function submit(fields) {
+    try {
+      await onSubmit(fields, loss ? '?force=true' : '');
+    } catch (error) {
+      if (error.code === 'confirmation_required') setLoss(error);
+      throw error;
+    }
+  }
+  return html`
+    <div onInput=${() => setLoss(null)}>
+      <${Dialog} ...${properties} overrideLabel=${loss && overrideLabel} onSubmit=${submit}>${children}<//>
+    </div>`;
+}
+
+function RemovalForm({ prefix, onRemoved }) {
+  async function remove(_, query) {
+    await send('DELETE', pathOf(prefix) + query);
+    toast('Removed the namespace');
+    onRemoved();
+  }
+  return html`
+    <${GuardedDialog} title="Remove this namespace?" action="Remove" kind="danger" overrideLabel="Remove anyway"
+      onSubmit=${remove}>
+      <div>The settings of <code>${nameOf(prefix)}</code> will be removed. Its keys are not deleted.</div>
+    <//>`;
+}
+
 function NamespaceForm({ namespace, all, onSaved }) {
   const old = namespace ?? {};
   const [consistency, setConsistency] = useState(old.consistency ?? '');
@@ -100,9 +131,8 @@ function NamespaceForm({ namespace, all, onSaved }) {
   const nested = all.filter(({ prefix }) => prefix !== ownPrefix && prefix.startsWith(ownPrefix));
   const changesSchema = String([consistency, type, segments]) !== String([old.consistency, old.type, old.partition_segments]);
 
-  async function save({ prefix: typed, ttl, history, sloppy, indexes, quota, ...settings }) {
+  async function save({ prefix: typed, ttl, history, sloppy, indexes, quota, ...settings }, query) {
     const prefix = old.prefix ?? fromTypedPrefix(typed);
-    if (!namespace && all.some((other) => other.prefix === prefix)) throw new Error('This namespace already exists.');
     const pointers = indexes
       .split('\n')
       .map((line) => line.trim())
@@ -121,11 +151,8 @@ function NamespaceForm({ namespace, all, onSaved }) {
     // Another admin may have changed the other settings since the form was opened.
     const isChanged = ([name, value]) => JSON.stringify(value) !== JSON.stringify(old[name] ?? null);
     const changes = Object.fromEntries(Object.entries(wanted).filter(isChanged));
-    // That admin may also have removed the namespace, which these changes alone must not bring back.
-    const body = { namespaces: { [toPercent(prefix)]: changes }, must_exist: Boolean(namespace) };
-    await send('PATCH', 'admin/namespaces', body).catch((error) => {
-      throw error.status === 404 ? new Error('Nothing was saved, because the namespace has been removed.') : error;
-    });
+    if (namespace) await update(prefix, changes, query);
+    else await send('PATCH', pathOf(prefix) + query, changes, IF_ABSENT);
     toast('Saved the namespace');
     onSaved();
   }
@@ -139,7 +166,8 @@ function NamespaceForm({ namespace, all, onSaved }) {
       title="A number, one, quorum, local_quorum or all" />`;
 
   return html`
-    <${Dialog} title=${namespace ? `Edit ${nameOf(old.prefix)}` : 'New namespace'} action="Save" onSubmit=${save}>
+    <${GuardedDialog} title=${namespace ? `Edit ${nameOf(old.prefix)}` : 'New namespace'} action="Save"
+      overrideLabel="Save anyway" onSubmit=${save}>
       ${!namespace && html`<${Field} label="Key prefix" name="prefix" class="mono" placeholder="Empty for all keys"
         onInput=${(event) => setTypedPrefix(event.target.value)} />`}
       ${nested.length > 0 && html`
@@ -184,7 +212,7 @@ function NamespaceForm({ namespace, all, onSaved }) {
         hint="For example 30s, 10m, 7d or none. Written values keep their expiry."
         defaultValue=${ttlOf(old)} />
       <${Field} label="History" name="history" pattern=${DURATION_PATTERN} placeholder="None"
-        hint="How long every change of a strong key is kept, for example 24h. Removing it ends all cursors."
+        hint="How long every change of a strong key is kept, for example 24h."
         defaultValue=${historyOf(old)} />
       <${Field} label="Quota in bytes" name="quota" pattern="[0-9]+" placeholder="Unlimited"
         defaultValue=${old.max_bytes} />

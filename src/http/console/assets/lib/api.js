@@ -94,9 +94,12 @@ export async function request(method, path, { headers, body, signal, accept = []
 
 export const get = async (path, options) => (await request('GET', path, options)).json();
 
+/** The `conditions` of a request that must not overwrite what another admin has created. */
+export const IF_ABSENT = { 'If-None-Match': '*' };
+
 /** Sends `body` as JSON, and returns the JSON response, if any. */
-export async function send(method, path, body) {
-  const headers = { 'Content-Type': 'application/json' };
+export async function send(method, path, body, conditions) {
+  const headers = { 'Content-Type': 'application/json', ...conditions };
   const response = await request(method, path, { headers, body: body && JSON.stringify(body) });
   return response.status === 204 ? undefined : response.json();
 }

@@ -33,6 +33,7 @@ const PHRASES = [
   [/; allowed: numbers followed by .*/, ''],
   [/; plain reads and writes of eventual keys can do without a majority.*/, ''],
   [/, or raise the timeout/, ''],
+  [/\. To confirm this, send force=true.*/, ''],
   [/\. Only `--consistency strong` on its own/, '. Only a change of the consistency to Strong'],
 
   // The forms let only whole numbers pass.

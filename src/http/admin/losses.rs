@@ -1,0 +1,164 @@
+//! Refuses the changes of namespaces that lose data or cannot be undone, until the request confirms them.
+
+use super::layout::{FORCE, force};
+use crate::protocol::endpoint::{Endpoint, Parameter};
+use crate::protocol::problem::Problem;
+use crate::routing::ApiRequest;
+use bytes::Bytes;
+use dunlin_api::{Code, Consistency, NamespaceInfo, Role};
+use dunlin_core::replication::{HistoryKeys, HistoryStart};
+use dunlin_model::policy::{KeyPrefix, Namespace, Namespaces};
+use dunlin_service::auth::Caller;
+use dunlin_service::kv::{HistoryRequest, KeyValueService, ListRequest, ServiceError, read_history};
+use dunlin_service::layouts::checks::Force;
+use dunlin_service::prefixes::Switch;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Maximum number of losses that a refusal names. It counts the others.
+const MAX_NAMED_LOSSES: usize = 8;
+
+pub(super) const CONFIRM: Parameter =
+    Parameter { description: "Confirms a change that would otherwise get 409 `confirmation_required`.", ..FORCE };
+
+pub(super) const CONFIRMABLE: Endpoint = Endpoint { parameters: &[CONFIRM], ..Endpoint::new("admin", Role::Admin) };
+
+/// How a request removes settings.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Removals {
+    /// It names each of them.
+    Named,
+    /// It may remove one that its sender has only left out, as from a file.
+    Implied,
+}
+
+/// An effect of a change on the keys with a prefix.
+#[derive(Clone, Copy)]
+enum Loss {
+    History,
+    Retention,
+    InheritedTtl,
+    TtlOfAll,
+    QuotaOfAll,
+    AllStrong,
+}
+
+/// Fails if `switches` cause a loss that the request has not confirmed. `results` are the namespaces that they keep.
+pub(super) async fn check_confirmed(
+    request: &ApiRequest,
+    switches: &[Switch],
+    results: &[NamespaceInfo],
+    removals: Removals,
+) -> Result<(), Problem> {
+    let service = &request.state.service;
+    let rules = Arc::clone(&service.authenticator().rules());
+    // A restore checks its changes before it begins, and must then be able to finish.
+    if force(request)? == Force::Yes || rules.restores.has_token(request.caller.credential()) {
+        return Ok(());
+    }
+    let mut after = BTreeMap::from_iter(rules.namespaces.iter().map(|(prefix, own)| (prefix.clone(), own.clone())));
+    for switch in switches {
+        after.remove(&switch.prefix);
+    }
+    after.extend(results.iter().map(|result| (result.prefix.clone(), result.settings.clone())));
+    let after = Namespaces::new(after);
+    let reader = request.caller.clone().reading_restores();
+    let mut descriptions = Vec::new();
+    for Switch { prefix, is_strong, .. } in switches {
+        let mut losses = losses_of(prefix, &rules.namespaces, &after, removals);
+        if prefix.is_empty() && *is_strong == Some(true) && service.core().consistency().of(b"") != Consistency::Strong
+        {
+            losses.push(Loss::AllStrong);
+        }
+        for loss in losses {
+            // A node that cannot read the data must assume that there is some.
+            if loss.concerns_data(service, &reader, prefix).await.unwrap_or(true) {
+                descriptions.push(loss.describe(prefix));
+            }
+        }
+    }
+    if descriptions.is_empty() {
+        return Ok(());
+    }
+    // Nobody should confirm a change that is then refused for another reason.
+    request.state.admin()?.prefixes.check(service, switches).await?;
+    Err(refusal(descriptions))
+}
+
+/// Returns the losses that new settings cause if `prefix` has data.
+fn losses_of(prefix: &KeyPrefix, before: &Namespaces, after: &Namespaces, removals: Removals) -> Vec<Loss> {
+    let [old, new] = [before, after].map(|all| all.get(prefix).cloned().unwrap_or_default());
+    let [old_ttl, new_ttl] =
+        [before, after].map(|all| all.effective(prefix.as_bytes()).and_then(Namespace::default_ttl_ms));
+    let is_lower = |old: Option<u64>, new: Option<u64>| new.unwrap_or(u64::MAX) < old.unwrap_or(u64::MAX);
+    let mut losses = Vec::new();
+    if new.history_ms < old.history_ms {
+        losses.push(if new.history_ms.is_none() { Loss::History } else { Loss::Retention });
+    }
+    if removals == Removals::Implied && old.ttl_ms.is_some() && new.ttl_ms.is_none() && is_lower(old_ttl, new_ttl) {
+        losses.push(Loss::InheritedTtl);
+    }
+    // An unset variable or a blank field must not make the keys of other applications expire, or their writes fail.
+    if prefix.is_empty() && is_lower(old_ttl, new_ttl) {
+        losses.push(Loss::TtlOfAll);
+    }
+    if prefix.is_empty() && is_lower(old.max_bytes, new.max_bytes) {
+        losses.push(Loss::QuotaOfAll);
+    }
+    losses
+}
+
+fn refusal(mut descriptions: Vec<String>) -> Problem {
+    if descriptions.len() > MAX_NAMED_LOSSES {
+        let others = descriptions.split_off(MAX_NAMED_LOSSES).len();
+        descriptions.push(format!("and {others} more"));
+    }
+    let detail = format!(
+        "nothing was changed, because {}. To confirm this, send force=true, or pass --force to `dunlin namespace` or \
+         `dunlin restore`",
+        descriptions.join("; ")
+    );
+    Problem::new(Code::ConfirmationRequired, detail).not_retryable()
+}
+
+impl Loss {
+    fn describe(self, prefix: &KeyPrefix) -> String {
+        match self {
+            Loss::History => format!("all recorded changes in the history of {prefix:?} would be lost"),
+            Loss::Retention => format!("the recorded changes beyond the shorter history of {prefix:?} would be lost"),
+            Loss::InheritedTtl => {
+                format!("the keys of {prefix:?} would inherit a shorter TTL, and expire after their next write")
+            }
+            Loss::TtlOfAll => {
+                "the prefix is empty, so all keys of the cluster would get this TTL, and expire after their next write"
+                    .into()
+            }
+            Loss::QuotaOfAll => {
+                "the prefix is empty, so the writes of all keys of the cluster would fail beyond this quota".into()
+            }
+            Loss::AllStrong => {
+                "the prefix is empty, so all keys of the cluster would become strong, which cannot be undone".into()
+            }
+        }
+    }
+
+    /// Returns whether `prefix` has the recorded changes or the keys to which the loss applies.
+    async fn concerns_data(
+        self,
+        service: &KeyValueService,
+        reader: &Caller,
+        prefix: &KeyPrefix,
+    ) -> Result<bool, ServiceError> {
+        let prefix = Bytes::copy_from_slice(prefix.as_bytes());
+        if matches!(self, Loss::History | Loss::Retention) {
+            let keys = HistoryKeys::Prefix(prefix);
+            let first =
+                HistoryRequest { keys, start: HistoryStart::Oldest, limit: 1, wait: Duration::ZERO, timeout_ms: None };
+            let page = read_history(service, reader, first, std::future::pending()).await?;
+            return Ok(!page.changes.is_empty() || page.has_more);
+        }
+        let page = service.list(reader, &ListRequest { prefix, ..ListRequest::default() })?.next_page(1).await?;
+        Ok(!page.items.is_empty() || page.next.is_some())
+    }
+}

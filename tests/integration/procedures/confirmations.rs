@@ -1,0 +1,104 @@
+//! Changes that need a confirmation, and creations that must not overwrite.
+
+use crate::support::commands::{fails, path, send, succeeds};
+use crate::support::manual_cluster::single_node;
+use crate::support::requests::{expect, expect_problem, set_namespace, with_header};
+use dunlin_client::{Method, Request};
+use serde_json::{Value, json};
+
+fn patch(prefix: &str, settings: &Value) -> Request {
+    Request::raw(Method::PATCH, format!("/admin/namespaces/{prefix}")).json(settings)
+}
+
+fn patch_all(changes: &Value) -> Request {
+    Request::raw(Method::PATCH, "/admin/namespaces").json(changes)
+}
+
+fn delete(prefix: &str) -> Request {
+    Request::raw(Method::DELETE, format!("/admin/namespaces/{prefix}"))
+}
+
+#[test]
+fn no_route_loses_data_without_a_confirmation() {
+    let (_cluster, node) = single_node(&[]);
+    let harmless_without_data = [
+        ("", json!({"ttl_ms": 9_000_000, "max_bytes": 1_000_000})),
+        ("", json!({})),
+        ("s/", json!({"consistency": "strong", "ttl_ms": 9_000_000})),
+        ("s/h/", json!({"history_ms": 9_000_000})),
+        ("s/h/", json!({"history_ms": 3_600_000})),
+        ("s/kept/", json!({"ttl_ms": "none"})),
+    ];
+    for (prefix, settings) in harmless_without_data {
+        expect(200, node.send(set_namespace(prefix, &settings)));
+    }
+    send(&node, Request::put(b"s/h/a", "1"));
+    send(&node, Request::put(b"s/kept/a", "1"));
+    let before = node.get_json("/admin/namespaces")["namespaces"].take();
+    for (request, loss) in [
+        (set_namespace("s/h/", &json!({})), "all recorded changes"),
+        (patch("s/h/", &json!({"history_ms": null})), "all recorded changes"),
+        (patch("s/h/", &json!({"history_ms": 60_000})), "shorter history"),
+        (delete("s/h/"), "all recorded changes"),
+        (patch_all(&json!({"namespaces": {}, "remove": ["s/h/"], "dry_run": true})), "all recorded changes"),
+        (patch_all(&json!({"namespaces": {"s/": {"history_ms": 9_000_000}}, "remove": ["s/h/"]})), "all recorded"),
+        (set_namespace("s/kept/", &json!({})), "inherit a shorter TTL"),
+        (delete("s/kept/").query("force", "false"), "inherit a shorter TTL"),
+        (patch("", &json!({"ttl_ms": 1_000})), "get this TTL"),
+        (patch("", &json!({"max_bytes": 1_000})), "this quota"),
+        (patch_all(&json!({"namespaces": {"": {"consistency": "strong"}}})), "become strong"),
+    ] {
+        let problem = expect_problem(409, "confirmation_required", node.send(request));
+        assert!(problem["detail"].as_str().unwrap().contains(loss), "{problem}");
+    }
+    assert_eq!(node.get_json("/admin/namespaces")["namespaces"], before);
+    expect(200, node.send(patch("s/h/", &json!({"history_ms": 7_200_000}))));
+    expect(204, node.send(delete("s/h/").query("force", "true")));
+    expect(200, node.send(patch("", &json!({"consistency": "strong"})).query("force", "true")));
+}
+
+#[test]
+fn commands_confirm_with_force() {
+    let (cluster, node) = single_node(&[]);
+    let url = node.url();
+    let file = path(&cluster, "namespaces.toml");
+    let backup = path(&cluster, "backup");
+    send(&node, set_namespace("", &json!({"ttl_ms": 9_000_000})));
+    succeeds(&["backup", "--to", &backup, "--url", &url]);
+    send(&node, delete(""));
+    send(&node, set_namespace("s/", &json!({"consistency": "strong"})));
+    std::fs::write(&file, "[namespaces.\"s/h/\"]").unwrap();
+    for words in [&["apply", &file][..], &["set", "s/h/", "--unset", "history"], &["remove", "s/h/"]] {
+        send(&node, set_namespace("s/h/", &json!({"history_ms": 3_600_000})));
+        send(&node, Request::put(b"s/h/a", "1"));
+        let command = [&["namespace"], words, &["--url", &url]].concat();
+        fails(&command, "all recorded changes in the history of \"s/h/\" would be lost");
+        succeeds(&[&command[..], &["--force"]].concat());
+        expect_problem(400, "no_history", node.send(Request::raw(Method::GET, "/changes?prefix=s/h/")));
+    }
+    fails(&["restore", &backup, "--url", &url], "--force");
+    succeeds(&["restore", &backup, "--force", "--url", &url]);
+    assert_eq!(node.get_json("/admin/namespaces")["namespaces"][0], json!({"prefix": "", "ttl_ms": 9_000_000}));
+}
+
+#[test]
+fn one_of_several_conditional_creations_succeeds() {
+    let (cluster, node) = single_node(&[]);
+    let admin = std::fs::read_to_string(cluster.home().join("a/data/admin-token")).unwrap();
+    let authorization = format!("Bearer {}", admin.trim());
+    let namespace = json!({"consistency": "strong"});
+    let user = json!({"password": "long enough", "grants": [{"role": "admin"}]});
+    for request in [
+        set_namespace("a/", &namespace),
+        patch("b/", &json!({})),
+        Request::raw(Method::PUT, "/admin/users/ada").json(&user),
+    ] {
+        let request = with_header(with_header(request, "if-none-match", "*"), "authorization", &authorization);
+        let mut statuses = std::thread::scope(|scope| {
+            let senders = [(); 3].map(|()| scope.spawn(|| node.send(request.clone()).status.as_u16()));
+            senders.map(|sender| sender.join().unwrap())
+        });
+        statuses.sort_unstable();
+        assert!(matches!(statuses, [200 | 204, 412, 412]), "{request:?}: {statuses:?}");
+    }
+}
