@@ -70,6 +70,12 @@ pub struct ScopedTokenRequest {
     pub role: Role,
     /// The lifetime, at most 30 days.
     pub ttl: TimeToLive,
+    /// Names the visitor in 1 to 256 bytes. A renewed token with the same subject continues the work of the old one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+    /// Whether the token may read the history of its keys, including deleted values and their writers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub history: bool,
 }
 
 /// One prefix, or 1 to 64 prefixes with at most 2,048 bytes in all.
@@ -116,6 +122,8 @@ impl ScopedTokenRequest {
             key_b64: None,
             role,
             ttl: format!("{}ms", ttl.as_millis()).into(),
+            subject: None,
+            history: false,
         }
     }
 

@@ -245,6 +245,12 @@ pub(super) struct CreateScopedToken {
     /// Lifetime of the token, at most 30d
     #[arg(long, alias = "ttl", value_parser = duration, default_value = "1h")]
     expires: Duration,
+    /// Name of the visitor, with which a renewed token continues the work of the old one
+    #[arg(long)]
+    subject: Option<String>,
+    /// Allow reading the history, including deleted values and their writers
+    #[arg(long)]
+    history: bool,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -411,7 +417,7 @@ impl TokenCommand {
                 let token: NewToken = admin.parse("/admin/tokens", &response)?;
                 admin.show(&token, &format!("{}\n", token.token))
             }
-            Self::Scoped(CreateScopedToken { roles, key, expires, admin }) => {
+            Self::Scoped(CreateScopedToken { roles, key, expires, subject, history, admin }) => {
                 let role = match roles.as_slice() {
                     [first, others @ ..] if others.iter().all(|other| other.role == first.role) => first.role,
                     _ => return Err(usage("a scoped token has the same role for all its prefixes".to_owned())),
@@ -424,7 +430,7 @@ impl TokenCommand {
                     }
                     Some(key) => ScopedTokenRequest::for_key(key.as_bytes(), role, expires),
                 };
-                let body = json!(request).to_string();
+                let body = json!(ScopedTokenRequest { subject, history, ..request }).to_string();
                 let token: ScopedToken = admin.request(Method::POST, "/auth/scoped-tokens", Some(body))?;
                 admin.show(&token, &format!("{}\n", token.token))
             }

@@ -309,7 +309,8 @@ impl Cluster {
         self.request_scoped_token(&ScopedTokenRequest::for_key(key, role, ttl)).await
     }
 
-    async fn request_scoped_token(&self, body: &ScopedTokenRequest) -> Result<ScopedToken, RequestError> {
+    /// Like [`Self::create_scoped_token`], for a request that may have a `subject` or `history`.
+    pub async fn request_scoped_token(&self, body: &ScopedTokenRequest) -> Result<ScopedToken, RequestError> {
         // The request stores nothing, so it is safe to repeat.
         let cluster = self.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Retry, ..self.retry_policy() });
         Ok(cluster.send(Request::raw(Method::POST, "/auth/scoped-tokens").json(body)).await?.parse()?)

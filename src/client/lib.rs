@@ -39,7 +39,7 @@ pub use connection::{
     ResponseBody,
 };
 pub use dunlin_api::{Change, ChangeKind, ChangePage, ChangedValue, PreviousValue, Timestamp};
-pub use dunlin_api::{Role, ScopedToken, TimeToLive, TxnResults};
+pub use dunlin_api::{Role, ScopedToken, ScopedTokenRequest, TimeToLive, TxnResults};
 pub use dunlin_model::base::ClusterId;
 pub use dunlin_model::filter::{JsonText, Operator};
 pub use hyper::header::HeaderName;

@@ -39,10 +39,17 @@ fn key_from(value: &HeaderValue, caller: &Caller, head: &Parts, body: &[u8]) -> 
     for (name, value) in headers {
         fields.extend([name.as_str().as_bytes(), value.as_bytes()]);
     }
-    let fingerprint = hash(&fields);
+    let is_automatic = key.starts_with(AUTOMATIC_KEY_PREFIX.as_bytes());
+    let (owner, token) = caller.idempotency_owner();
+    let mut fingerprint = hash(&fields);
+    // Another token may be a renewal or another visitor, so its request is neither replayed nor executed. Two visitors
+    // never generate the same automatic key.
+    if let Some(token) = token.filter(|_| !is_automatic) {
+        fingerprint = hash(&[&fingerprint, &token.to_le_bytes()]);
+    }
     let path = percent_decoded(head.uri.path()).unwrap_or_default();
-    let claim = (!key.starts_with(AUTOMATIC_KEY_PREFIX.as_bytes())).then(|| hash(&[&fingerprint, &path]));
-    Ok(IdempotencyKey { id: hash(&[caller.name().as_bytes(), key.as_slice()]), fingerprint, claim })
+    let claim = (!is_automatic).then(|| hash(&[&fingerprint, &path]));
+    Ok(IdempotencyKey { id: hash(&[owner.as_bytes(), key.as_slice()]), fingerprint, claim })
 }
 
 fn parse_json(text: &[u8]) -> Option<JsonText> {

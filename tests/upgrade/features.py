@@ -133,8 +133,13 @@ def field_comparison(cluster: Cluster) -> None:
     assert send(cluster, "POST", "/txn", json={"if": [comparison]}).json()["succeeded"]
 
 
+def token_with_a_subject(cluster: Cluster) -> None:
+    headers = bearer(cluster.run(NEW, "token scoped --role write:room/ --subject ada"))
+    send(cluster, "PUT", "/kv/room/vote", content="1", headers=headers)
+
+
 # These are refused until the cluster has the newest version.
-NEW_FEATURES = []
+NEW_FEATURES = [token_with_a_subject]
 
 # These work between nodes of both binaries.
 SHARED_FEATURES = [

@@ -79,7 +79,7 @@ def test_watch_raises_errors_of_its_first_connection(watch: Open, cluster: Clust
 
 def test_visitor_watches_several_prefixes_with_a_scoped_token(cluster: Cluster) -> None:
     with Client(cluster.urls) as backend:
-        token = backend.create_scoped_token("visitor/", role="write", ttl=3600)
+        token = backend.create_scoped_token("visitor/", role="write", ttl=3600, subject="ada", history=True)
     with Client(cluster.urls, token=token) as db:
         for name in "abc":
             db.put(f"visitor/{name}", "v")

@@ -190,7 +190,7 @@ impl From<AccessDenied> for Problem {
                 Problem::transient(Code::NotReady, detail)
             }
             AccessDenied::Unauthenticated => Problem::unauthenticated(detail),
-            AccessDenied::CannotDelegate | AccessDenied::CannotAppend => {
+            AccessDenied::CannotDelegate | AccessDenied::CannotAppend | AccessDenied::CannotReadHistory => {
                 Problem::new(Code::Forbidden, detail).not_retryable()
             }
             AccessDenied::Forbidden { role, .. } => Problem::new(Code::Forbidden, detail)
@@ -362,7 +362,12 @@ impl From<TransactionError> for Problem {
             TransactionError::HistoryGone => Problem::new(Code::HistoryGone, detail),
             TransactionError::Siblings(_) => Problem::new(Code::Siblings, detail),
             TransactionError::Patch(_, error) => Problem::from(*error).with(|details| details.detail = detail),
-            TransactionError::IdempotencyKeyReused => Problem::new(Code::IdempotencyKeyReused, detail),
+            TransactionError::IdempotencyKeyReused => {
+                let detail = format!(
+                    "{detail}. A scoped token can repeat the request of another only if both have the same subject"
+                );
+                Problem::new(Code::IdempotencyKeyReused, detail)
+            }
             TransactionError::OutcomeTooLarge => Problem::not_idempotent(&detail),
             TransactionError::Conflict => Problem::new(Code::TransactionConflict, detail),
             TransactionError::NotFound => Problem::new(Code::TransactionNotFound, detail),

@@ -10,9 +10,10 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use dunlin_api::{Code, Prefixes, Role, ScopedToken, ScopedTokenRequest, Timestamp, bytes_of};
 use dunlin_core::replication::MAX_WATCHED_PREFIXES;
-use dunlin_model::base::WallTime;
 use dunlin_model::base::limits::MAX_KEY_BYTES;
-use dunlin_service::auth::Delegation;
+use dunlin_model::base::{ClusterVersion, WallTime};
+use dunlin_service::auth::{Delegation, Visitor};
+use dunlin_service::kv::KeyValueService;
 use hyper::StatusCode;
 use hyper::header::CACHE_CONTROL;
 use serde_json::json;
@@ -23,6 +24,9 @@ const MAX_TTL_MS: u64 = 30 * 24 * 3_600_000;
 
 /// Maximum size of all prefixes of a token in bytes. The token contains them, and must fit into a URL.
 const MAX_PREFIXES_BYTES: usize = 2048;
+
+/// Maximum length of a subject in bytes. The token contains it.
+const MAX_SUBJECT_BYTES: usize = 256;
 
 /// Large enough for prefixes of the maximum length with JSON escapes.
 const MAX_BODY_BYTES: usize = 16 << 10;
@@ -45,7 +49,7 @@ pub(crate) fn routes() -> Vec<Route> {
 )]
 async fn create_scoped_token(request: ApiRequest) -> Result<Response, Problem> {
     let body = request.read_body(MAX_BODY_BYTES).await?;
-    let ScopedTokenRequest { prefix, prefix_b64, key, key_b64, role, ttl } =
+    let ScopedTokenRequest { prefix, prefix_b64, key, key_b64, role, ttl, subject, history } =
         serde_json::from_slice(&body.value).map_err(|error| malformed(&error.to_string()))?;
     let key = parse_key(key.as_deref(), key_b64.as_deref())?;
     let prefixes = match key {
@@ -58,10 +62,27 @@ async fn create_scoped_token(request: ApiRequest) -> Result<Response, Problem> {
     }
     let service = &request.state.service;
     let expires_at = WallTime(service.now().0.saturating_add(kv::lifetime_ms(ttl, MAX_TTL_MS)?));
-    let token = service.create_scoped_token(&request.caller, Delegation { role, prefixes, expires_at, key })?;
+    let visitor = checked_visitor(service, Visitor { subject, reads_history: history })?;
+    let token =
+        service.create_scoped_token(&request.caller, Delegation { role, prefixes, expires_at, key }, visitor)?;
     let mut response = response::json(StatusCode::CREATED, &ScopedToken { token, expires_at: Timestamp(expires_at) });
     response::set(&mut response, CACHE_CONTROL, "no-store");
     Ok(response)
+}
+
+/// Returns `None` while some nodes may be unable to read a token with a visitor.
+fn checked_visitor(service: &KeyValueService, visitor: Visitor) -> Result<Option<Visitor>, Problem> {
+    let invalid = |reason| Problem::invalid_parameter("subject", reason, &[&format!("1..{MAX_SUBJECT_BYTES} bytes")]);
+    if visitor.subject.as_ref().is_some_and(|subject| !(1..=MAX_SUBJECT_BYTES).contains(&subject.len())) {
+        return Err(invalid("is empty or too long"));
+    }
+    if service.core().view().layouts.newest().cluster_version >= ClusterVersion::V6 {
+        return Ok(Some(visitor));
+    }
+    if visitor.subject.is_some() {
+        return Err(invalid("needs cluster version 6, so first run `dunlin cluster upgrade`"));
+    }
+    Ok(None)
 }
 
 fn parse_key(text: Option<&str>, encoded: Option<&str>) -> Result<Option<Bytes>, Problem> {

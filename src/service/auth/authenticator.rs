@@ -4,7 +4,7 @@ use super::caller::{AccessDenied, Caller, RulesFreshness};
 use super::credential::Credential;
 use super::password::{LoginOrigin, PasswordCheck, PasswordVerifierCache};
 use super::rules::{AccessRules, User};
-use super::scoped_token::{Claims, Delegation};
+use super::scoped_token::{Claims, Delegation, Visitor};
 use super::token::BearerToken;
 use arc_swap::{ArcSwap, Guard};
 use dunlin_api::{Grant, Role};
@@ -218,6 +218,7 @@ impl Authenticator {
         secret: &TokenSecret,
         caller: &Caller,
         delegation: Delegation,
+        visitor: Option<Visitor>,
         now: WallTime,
     ) -> Result<String, AccessDenied> {
         // The caller is checked after the rules are loaded, so that an old password cannot get a token of the new one.
@@ -233,7 +234,7 @@ impl Authenticator {
             Credential::Anonymous | Credential::Password { .. } | Credential::Token(_) => None,
         };
         let creator = caller.credential().grantee();
-        let claims = creator.and_then(|creator| Claims::new(&rules, creator, credential_id, delegation, now));
+        let claims = creator.and_then(|creator| Claims::new(&rules, creator, credential_id, delegation, visitor, now));
         Ok(claims.ok_or(AccessDenied::CannotDelegate)?.sign(&rules, secret))
     }
 

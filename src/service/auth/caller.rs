@@ -76,6 +76,9 @@ pub enum AccessDenied {
     /// A scoped token tried to append to a value. The parts would end with the token, and the protocol could not report that.
     #[error("a scoped token cannot send a value in several requests on this route; send it at once, or use /uploads")]
     CannotAppend,
+    /// A scoped token tried to read values that may have been replaced before it was created.
+    #[error("this scoped token cannot read a history; create one with \"history\": true")]
+    CannotReadHistory,
     /// The caller lacks the role.
     #[error("{caller} does not have the {} role{scope}", role.name())]
     Forbidden {
@@ -138,6 +141,14 @@ impl Caller {
             return Err(self.forbidden(role, " for this key, because the token is valid for only one other key"));
         }
         self.check_grants(role, key.as_bytes())
+    }
+
+    /// Checks that the caller may read the history of the keys that it may read.
+    pub(crate) fn authorize_history(&self) -> Result<(), AccessDenied> {
+        match self.credential() {
+            Credential::Scoped(claims) if !claims.reads_history() => Err(AccessDenied::CannotReadHistory),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the key to which a scoped token restricts the caller's grants, if it does.
@@ -224,6 +235,15 @@ impl Caller {
     pub fn unscoped_name(&self) -> &str {
         let name = self.name();
         if self.is_scoped() { name.split_once(':').map_or(name, |(creator, _)| creator) } else { name }
+    }
+
+    /// Returns the name under which the caller's idempotency keys are recorded. Scoped tokens without a subject share it
+    /// with all tokens that could be their renewals, so they also get a number that tells them apart.
+    pub fn idempotency_owner(&self) -> (String, Option<u64>) {
+        match self.credential() {
+            Credential::Scoped(claims) => claims.idempotency_owner(),
+            _ => (self.name().to_owned(), None),
+        }
     }
 
     /// Returns whether the caller has presented a scoped token.

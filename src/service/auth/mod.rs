@@ -33,7 +33,7 @@ pub(super) use rules::{
     AUTHENTICATION_DISABLED, policies_of_certificate, policy_of_removed_user, policy_of_token, policy_of_user,
 };
 pub use rules::{AccessRules, Certificate, Token, User};
-pub use scoped_token::{Claims, Delegation, SCOPED_TOKEN_PREFIX};
+pub use scoped_token::{Claims, Delegation, SCOPED_TOKEN_PREFIX, Visitor};
 pub use setup::{create_authenticator, write_admin_token};
 pub use stored_credentials::StoredCredentials;
 pub use token::BearerToken;

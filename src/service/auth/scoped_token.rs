@@ -27,10 +27,19 @@ pub struct Delegation {
     pub key: Option<Bytes>,
 }
 
+/// The holder of a scoped token.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Visitor {
+    /// The name that the creator has given the holder. Without it, another token may or may not have the same holder.
+    pub subject: Option<String>,
+    /// Whether the holder may read the history of its keys.
+    pub reads_history: bool,
+}
+
 /// The contents of a scoped token. Its holder can read them.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claims {
-    /// [`Delegation::visitor`]. Separates the transactions, uploads and idempotency keys of tokens with the same creator.
+    /// Separates the transactions and uploads of tokens with the same creator. Renewals with a subject keep it.
     id: u64,
     /// The user or token that created this one.
     creator: Grantee,
@@ -39,6 +48,9 @@ pub struct Claims {
     /// [`Creator::digest`] when the token was created.
     creator_digest: u64,
     delegation: Delegation,
+    /// `None` under cluster version 5, whose tokens are one visitor if they have the same role and scope.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    visitor: Option<Visitor>,
 }
 
 /// The current state of the credential that has created a scoped token.
@@ -55,9 +67,8 @@ impl Delegation {
     }
 
     /// Returns a hash of the role and the scope, which a renewed token keeps.
-    fn visitor(&self) -> u64 {
-        let hash = blake3::hash(&encode(&(self.role, &self.prefixes, &self.key)));
-        u64::from_le_bytes(hash.as_bytes().first_chunk().copied().unwrap_or_default())
+    fn digest(&self) -> u64 {
+        short_hash(&(self.role, &self.prefixes, &self.key))
     }
 }
 
@@ -69,13 +80,19 @@ impl Claims {
         creator: Grantee,
         credential_id: Option<&str>,
         mut delegation: Delegation,
+        visitor: Option<Visitor>,
         now: WallTime,
     ) -> Option<Claims> {
         delegation.prefixes.sort();
         delegation.prefixes.dedup();
         let creator_digest = Creator::find(rules, &creator, credential_id, now)?.digest;
         let credential_id = credential_id.map(str::to_owned);
-        Some(Claims { id: delegation.visitor(), creator, credential_id, creator_digest, delegation })
+        let id = match &visitor {
+            None => delegation.digest(),
+            Some(Visitor { subject: Some(subject), .. }) => short_hash(&(delegation.digest(), subject)),
+            Some(Visitor { subject: None, .. }) => rand::random(),
+        };
+        Some(Claims { id, creator, credential_id, creator_digest, delegation, visitor })
     }
 
     /// Returns the token: its prefix, and base64url of the claims and their MAC. Never log it.
@@ -103,6 +120,22 @@ impl Claims {
     pub(super) fn name(&self) -> ScopedName {
         let scope = self.delegation.scope().fold(0, |seed, prefix| xxh3_64_with_seed(prefix, seed)) as u16;
         ScopedName { creator: self.creator.clone(), scope, id: self.id }
+    }
+
+    /// See [`super::Caller::idempotency_owner`].
+    pub(super) fn idempotency_owner(&self) -> (String, Option<u64>) {
+        match &self.visitor {
+            None => (self.name().to_string(), None),
+            // A repeat must be recognized even if the renewal has other prefixes.
+            Some(Visitor { subject: Some(subject), .. }) => (format!("{}:subject {subject}", self.creator), None),
+            Some(Visitor { subject: None, .. }) => {
+                (ScopedName { id: self.delegation.digest(), ..self.name() }.to_string(), Some(self.id))
+            }
+        }
+    }
+
+    pub(super) fn reads_history(&self) -> bool {
+        self.visitor.as_ref().map_or(self.key().is_none(), |visitor| visitor.reads_history)
     }
 
     pub(super) fn to_base64(&self) -> String {
@@ -185,6 +218,10 @@ impl Creator {
 
 fn mac(rules: &AccessRules, secret: &TokenSecret, claims: &[u8]) -> blake3::Hash {
     blake3::keyed_hash(&secret.scoped_token_key(rules.signing_salt()), claims)
+}
+
+fn short_hash(value: &impl Serialize) -> u64 {
+    u64::from_le_bytes(blake3::hash(&encode(value)).as_bytes().first_chunk().copied().unwrap_or_default())
 }
 
 fn encode(value: &impl Serialize) -> Vec<u8> {

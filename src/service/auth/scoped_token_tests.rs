@@ -55,7 +55,7 @@ impl Cluster {
         let dunlin_api::Grant { role, prefix } = grant.parse().unwrap();
         let delegation =
             Delegation { role, prefixes: vec![prefix.as_bytes().to_vec().into()], expires_at: EXPIRY, key: None };
-        self.node().sign_scoped_token(&secret(), &creator, delegation, NOW)
+        self.node().sign_scoped_token(&secret(), &creator, delegation, Some(Visitor::default()), NOW)
     }
 
     fn tokens(&self) -> [String; 3] {
@@ -147,7 +147,8 @@ fn token_from_an_admin_token_is_valid_only_in_the_same_process() {
     let start = || Authenticator::new(&Policies::default(), AnonymousAccess::Denied, Some(BearerToken::generate()));
     let node = start();
     let delegation = Delegation { role: Role::Read, prefixes: vec!["a".into()], expires_at: EXPIRY, key: None };
-    let token = node.sign_scoped_token(&secret(), &node.resolve(&Credential::NodeAdmin, NOW), delegation, NOW).unwrap();
+    let token =
+        node.sign_scoped_token(&secret(), &node.resolve(&Credential::NodeAdmin, NOW), delegation, None, NOW).unwrap();
     let errors = [node, start()].map(|node| node.authenticate_scoped_token([&secret()], &token, NOW).err());
     assert_eq!(errors, [None, Some(AuthError::OtherAdminToken)]);
 }
@@ -170,7 +171,7 @@ fn delegation_of_key(key: &'static str) -> Delegation {
 fn token_for_a_key_covers_no_prefix_and_follows_the_grants_of_its_creator() {
     let mut cluster = Cluster::with_credentials();
     let creator = cluster.node().resolve(&Credential::from_recorded(PASSWORD), NOW);
-    let create = |key| cluster.node().sign_scoped_token(&secret(), &creator, delegation_of_key(key), NOW);
+    let create = |key| cluster.node().sign_scoped_token(&secret(), &creator, delegation_of_key(key), None, NOW);
     assert!(matches!(create("a"), Err(AccessDenied::Forbidden { .. })));
     let holder = cluster.holder(&create("a/1").unwrap(), NOW).unwrap();
     let recorded = Credential::from_recorded(&holder.credential().to_string());
@@ -196,4 +197,18 @@ fn upload_outlives_the_expiry_of_its_token_but_not_its_creator() {
     assert!(!cluster.node().is_revoked(&owner, &key, EXPIRY));
     cluster.update("user/ada", &json!({"password": "$other$hash"}));
     assert!(cluster.node().is_revoked(&owner, &key, EXPIRY));
+}
+
+#[test]
+fn token_of_cluster_version_5_keeps_its_rules_and_is_told_from_a_later_one() {
+    let cluster = Cluster::default();
+    let holder = |visitor| {
+        let delegation = Delegation { role: Role::Read, prefixes: vec!["a".into()], expires_at: EXPIRY, key: None };
+        let token = cluster.node().sign_scoped_token(&secret(), &Caller::Unrestricted, delegation, visitor, NOW);
+        cluster.holder(&token.unwrap(), NOW).unwrap()
+    };
+    let [old, renewed, later] = [None, None, Some(Visitor::default())].map(holder);
+    assert_eq!(renewed.idempotency_owner(), (old.name().to_owned(), None));
+    assert!(matches!(later.idempotency_owner(), (owner, Some(_)) if owner == old.name()));
+    assert_eq!([old, later].map(|caller| caller.authorize_history().is_ok()), [true, false]);
 }

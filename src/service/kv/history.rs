@@ -86,12 +86,13 @@ pub async fn read_history(
 }
 
 fn authorize(service: &KeyValueService, caller: &Caller, keys: &HistoryKeys) -> Result<(), ServiceError> {
-    // This refuses a token for one key. A link to a value must not reveal the values that were replaced before it was shared.
-    caller.authorize(Role::Read, keys.as_bytes())?;
-    let rules = service.authenticator().rules();
+    caller.authorize_history()?;
     match keys {
-        HistoryKeys::Key(key) => rules.restores.check_key(caller, key.as_bytes())?,
-        HistoryKeys::Prefix(prefix) => rules.restores.check_prefix(caller, prefix)?,
+        HistoryKeys::Key(key) => service.authenticator().authorize_key(caller, Role::Read, key)?,
+        HistoryKeys::Prefix(prefix) => {
+            caller.authorize(Role::Read, prefix)?;
+            service.authenticator().rules().restores.check_prefix(caller, prefix)?;
+        }
     }
     Ok(())
 }

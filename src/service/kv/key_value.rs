@@ -10,7 +10,7 @@ use super::progress::Progress;
 use super::request::{GetRequest, ListRequest, Operation, RequestOptions};
 use super::response::{ReadResponse, ReadStatus, Reply, Response};
 use super::uuids::UuidGenerator;
-use crate::auth::{AuthError, Authenticator, Caller, Delegation, TokenSecrets};
+use crate::auth::{AuthError, Authenticator, Caller, Delegation, TokenSecrets, Visitor};
 use crate::client::LocalClient;
 use crate::usage::{Quotas, UsageScope};
 use bytes::Bytes;
@@ -231,9 +231,14 @@ impl KeyValueService {
     }
 
     /// Returns a scoped token for access that `caller` must have.
-    pub fn create_scoped_token(&self, caller: &Caller, delegation: Delegation) -> Result<String, ServiceError> {
+    pub fn create_scoped_token(
+        &self,
+        caller: &Caller,
+        delegation: Delegation,
+        visitor: Option<Visitor>,
+    ) -> Result<String, ServiceError> {
         let secret = self.config.secrets.unsalted_signing();
-        Ok(self.authenticator().sign_scoped_token(&secret, caller, delegation, self.now())?)
+        Ok(self.authenticator().sign_scoped_token(&secret, caller, delegation, visitor, self.now())?)
     }
 
     /// Identifies the holder of a scoped token.

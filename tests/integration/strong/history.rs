@@ -232,16 +232,24 @@ fn touch_stores_its_value_once() {
 }
 
 #[test]
-fn token_for_one_key_cannot_read_its_earlier_values() {
+fn scoped_token_reads_earlier_values_only_if_it_was_created_for_that() {
     let (_cluster, node) = single_node(&[]);
     expect(200, set(&node, "s/", &json!({"consistency": "strong", "history_ms": 3_600_000})));
     expect(201, node.send(put("s/doc", "draft")));
     expect(204, node.send(put("s/doc", "final")));
-    for (scope, name, status) in [("key", "s/doc", 403), ("prefix", "s/", 200)] {
-        let created = node.send(post("/auth/scoped-tokens", &json!({scope: name, "role": "read", "ttl": "1h"})));
+    for (mut body, of_key, of_prefix) in [
+        (json!({"key": "s/doc"}), 403, 403),
+        (json!({"prefix": "s/"}), 403, 403),
+        (json!({"key": "s/doc", "history": true}), 200, 403),
+        (json!({"prefix": "s/", "history": true}), 200, 200),
+    ] {
+        body["role"] = json!("read");
+        body["ttl"] = json!("1h");
+        let created = node.send(post("/auth/scoped-tokens", &body));
         let created = expect(201, created).json().unwrap();
         let token = created["token"].as_str().unwrap();
         assert_eq!(value(node.send(get("s/doc").query("access_token", token))), "final");
-        expect(status, node.send(changes(&[("key", "s/doc"), ("access_token", token)])));
+        expect(of_key, node.send(changes(&[("key", "s/doc"), ("access_token", token)])));
+        expect(of_prefix, node.send(changes(&[("prefix", "s/doc"), ("access_token", token)])));
     }
 }

@@ -3,7 +3,7 @@
 use super::fixture::Stream;
 use crate::support::dev_cluster::Cluster;
 use crate::support::process::wait_for;
-use crate::support::requests::{expect, with_header};
+use crate::support::requests::{expect, expect_problem, with_header};
 use dunlin_client::{Method, Request, Response};
 use serde_json::{Value, json};
 
@@ -32,8 +32,7 @@ fn visitors_are_confined_and_separated_until_their_creator_is_revoked() {
         cluster.send(bearer(token, post("/auth/scoped-tokens", &body).at(0)))
     };
     let ada = created(create(&backend, "write", json!("1h")), "token");
-    let other = json!({"prefix": ["a%/", "z/", "eve/"], "role": "write", "ttl": 3600});
-    let eve = created(cluster.send(bearer(&backend, post("/auth/scoped-tokens", &other).at(0))), "token");
+    let eve = created(create(&backend, "write", json!(3600)), "token");
     for (role, ttl) in [("admin", "1h"), ("read", "none"), ("read", "0"), ("read", "31d")] {
         expect(400, create(&admin, role, json!(ttl)));
     }
@@ -116,6 +115,7 @@ fn token_for_a_key_reaches_exactly_that_key() {
         json!({"prefix": ["a/", ""]}),
         json!({"prefix_b64": ""}),
         json!({"key": ""}),
+        json!({"key": "a", "subject": ""}),
         json!({"key": null}),
         json!({"key": ["a"]}),
         json!({"key": "a".repeat(1025)}),
@@ -161,7 +161,7 @@ fn token_for_a_key_reaches_exactly_that_key() {
 fn renewed_token_continues_the_work_of_the_expired_one() {
     let cluster = Cluster::start_with_strong_namespace(1, |_| {});
     let create = |prefixes: [&str; 2], role: &str, ttl: &str| {
-        let body = json!({"prefix": prefixes, "role": role, "ttl": ttl});
+        let body = json!({"prefix": prefixes, "role": role, "ttl": ttl, "subject": "ada"});
         created(cluster.send(post("/auth/scoped-tokens", &body)), "token")
     };
     let send = |token: &str, request: &Request| cluster.send(bearer(token, request.clone()));
@@ -189,4 +189,48 @@ fn renewed_token_continues_the_work_of_the_expired_one() {
     expect(200, send(&renewed, &validate));
     let abort = Request::raw(Method::DELETE, format!("/uploads/{}", created(upload, "id")));
     expect(204, send(&renewed, &abort));
+}
+
+#[test]
+fn every_acknowledged_vote_counts_once() {
+    let cluster = Cluster::start_with_strong_namespace(1, |_| {});
+    let create = |prefixes: &[&str], subject: Option<&str>| {
+        let body = json!({"prefix": prefixes, "role": "write", "ttl": "1h", "subject": subject});
+        created(cluster.send(post("/auth/scoped-tokens", &body)), "token")
+    };
+    let vote = |token: &str, key: &str| {
+        let increment = post("/txn", &json!({"then": [{"op": "increment", "key": "strong/room/votes"}]}));
+        cluster.send(bearer(token, with_header(increment, "idempotency-key", key)))
+    };
+    let votes = || cluster.send(Request::get(b"strong/room/votes")).body;
+    let room = ["strong/room/"];
+    let ada = create(&room, Some("ada"));
+    let bob = create(&room, Some("bob"));
+    for token in [&ada, &bob, &create(&room, Some("ada")), &create(&["strong/room/", "hall/"], Some("bob"))] {
+        expect(200, vote(token, "vote"));
+    }
+    assert_eq!(votes(), "2");
+
+    let [one, other] = [(); 2].map(|()| create(&room, None));
+    for _ in 0..2 {
+        expect(200, vote(&one, "vote"));
+        expect_problem(422, "idempotency_key_reused", vote(&other, "vote"));
+    }
+    assert_eq!(votes(), "3");
+    for token in [&one, &other] {
+        expect(200, vote(token, "auto:5be007c3d1e5a9b2"));
+    }
+    assert_eq!(votes(), "4");
+
+    for (owner, stranger) in [(&ada, &bob), (&one, &other)] {
+        let id = created(cluster.send(bearer(owner, post("/transactions", &json!({"ttl": "1h"})))), "id");
+        let within = |token, request| cluster.send(bearer(token, with_header(request, "dunlin-transaction", &id)));
+        assert!(within(owner, Request::put(b"strong/room/draft", "secret")).status.is_success());
+        expect_problem(404, "transaction_not_found", within(stranger, Request::get(b"strong/room/draft")));
+        let commit =
+            with_header(Request::raw(Method::POST, format!("/transactions/{id}/commit")), "idempotency-key", "c");
+        expect(200, cluster.send(bearer(owner, commit.clone())));
+        // A 404 would tell a renewed token to run the transaction again.
+        expect(504, cluster.send(bearer(stranger, commit)));
+    }
 }

@@ -654,12 +654,15 @@ class AsyncClient(Connection):
         key: str | bytes | None = None,
         role: Literal["read", "write"],
         ttl: Ttl,
+        subject: str | None = None,
+        history: bool = False,
     ) -> str:
         """Returns a token for a browser or a link, which has `role` for up to 64 prefixes or for exactly one `key`.
 
         It ends after `ttl` (at most 30 days), or with the credential of this client, which must have that role.
+        A renewal with the same `subject` continues the work of the old token. `history` lets it read the history.
         """
-        return await self._run(self._operations.create_scoped_token(prefix, key, role, ttl))
+        return await self._run(self._operations.create_scoped_token(prefix, key, role, ttl, subject, history))
 
     async def namespaces(self) -> dict[str, dict[str, Any]]:
         """Returns the settings of each namespace by its prefix. The methods for namespaces need the role `admin`."""

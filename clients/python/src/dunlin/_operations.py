@@ -467,7 +467,9 @@ class Operations:
         listing.advance(page)
         return page
 
-    def create_scoped_token(self, prefix: Prefixes | None, key: str | bytes | None, role: str, ttl: Ttl) -> Steps[str]:
+    def create_scoped_token(
+        self, prefix: Prefixes | None, key: str | bytes | None, role: str, ttl: Ttl, subject: str | None, history: bool
+    ) -> Steps[str]:
         """Creates a scoped token. The request stores nothing, and is not part of a transaction."""
         scope: dict[str, object] = {}
         if prefix is not None:
@@ -479,6 +481,10 @@ class Operations:
             scope["key_b64"] = base64.b64encode(key_bytes(key)).decode()
         if len(scope) != 1:
             raise ValueError("a scoped token needs either a prefix or a key")
+        if subject is not None:
+            scope["subject"] = subject
+        if history:
+            scope["history"] = True
         body = json.dumps({**scope, "role": role, "ttl": milliseconds(ttl)}).encode()
         request = Request("POST", "/auth/scoped-tokens", self.options.timeout, body=body, results=frozenset({201}))
         response = yield from deliver(request, self.nodes, self.options, self.delay)

@@ -29,7 +29,7 @@ fn check(bytes: &[u8]) {
     let grant = Grant { role: Role::Read, prefix: KeyPrefix::new(bytes) };
     let delegation =
         || Delegation { role: Role::Read, prefixes: vec![bytes.to_vec().into()], expires_at: WallTime(2), key: None };
-    let sign = |secret| node.sign_scoped_token(secret, &Caller::Unrestricted, delegation(), now).unwrap();
+    let sign = |secret| node.sign_scoped_token(secret, &Caller::Unrestricted, delegation(), None, now).unwrap();
     let token = sign(&secret);
     let at = bytes.iter().map(|byte| usize::from(*byte)).sum::<usize>() % token.len();
     let other = if token.as_bytes()[at] == b'A' { "B" } else { "A" };
