@@ -154,6 +154,7 @@ def assert_token_rejected(node: Node, key: str, header: str, token: str) -> None
 
 @pytest.mark.parametrize("header", TOKEN_HEADERS)
 def test_token_of_another_key_is_rejected(node: Node, key: str, header: str) -> None:
+    node.put(key, "x")
     assert_token_rejected(node, key, header, node.put(key + "/other", "x").context)
 
 

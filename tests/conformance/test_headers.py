@@ -5,6 +5,7 @@ from __future__ import annotations
 import gzip
 import hashlib
 import json
+import time
 from base64 import b64encode
 
 import pytest
@@ -106,6 +107,44 @@ def test_date_never_hides_a_write_of_the_same_second(node: Node, key: str) -> No
         response = node.request("GET", key, headers)
         assert (response.status, response.body) == (200, b"new"), headers
     assert node.request("GET", key, {"If-Modified-Since": FUTURE}).status == 304
+
+
+def test_date_of_a_settled_value_validates_it_until_the_next_write(node: Node, key: str) -> None:
+    early = str(node.put(key, "old")["last-modified"])
+    deadline = time.monotonic() + 30
+    while (date := str(node.request("GET", key)["last-modified"])) == early:
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+    assert node.request("GET", key, {"Cache-Control": "no-cache"})["last-modified"] == early
+    assert node.request("GET", key, {"If-Modified-Since": early}).status == 200
+    assert node.request("GET", key, {"If-Modified-Since": date}).status == 304
+    assert node.request("GET", key, {"If-Unmodified-Since": date, "Range": "bytes=1-"}).body == b"old"
+    node.put(key, "new")
+    assert node.request("GET", key, {"If-Modified-Since": date}).body == b"new"
+    node.request("GET", key, {"If-Unmodified-Since": date}).problem(412, "precondition_failed")
+
+
+@pytest.mark.parametrize("seconds", [1, 2])
+def test_date_of_a_removed_sibling_does_not_validate_an_older_one(node: Node, key: str, seconds: int) -> None:
+    absent = node.request("GET", key).context
+    node.put(key, "old", dunlin_context=absent)
+    time.sleep(seconds)
+    newer = node.put(key, "new", dunlin_context=absent)
+    node.request("DELETE", key, {"Dunlin-Context": newer.context})
+    assert node.request("GET", key, {"If-Modified-Since": str(newer["last-modified"])}).body == b"old"
+
+
+def test_absent_key_is_404_whatever_the_condition(node: Node, key: str) -> None:
+    for headers in [{"If-Match": "*"}, {"If-Match": '"other"'}, {"If-Unmodified-Since": PAST}]:
+        node.request("GET", key, headers).problem(404, "not_found")
+
+
+def test_range_needs_the_tag_of_the_stored_bytes(node: Node, key: str) -> None:
+    token = node.put(key, "value").context
+    for tag in [f'"{token}-gzip"', f'W/"{token}"', f'"{token}.json"']:
+        assert node.request("GET", key, {"If-Match": tag}).status == 200
+        node.request("GET", key, {"If-Match": tag, "Range": "bytes=1-"}).problem(412, "precondition_failed")
+        assert node.request("GET", key, {"If-Match": f'{tag}, "{token}"', "Range": "bytes=1-"}).body == b"alue"
 
 
 def test_every_digest_header_is_verified(node: Node, key: str) -> None:

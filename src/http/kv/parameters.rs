@@ -24,6 +24,7 @@ pub(super) const GET: Endpoint = per_key(
         RANGE,
         IF_RANGE,
         IF_MODIFIED_SINCE,
+        IF_UNMODIFIED_SINCE,
         WANT_CONTENT_DIGEST,
         WANT_REPR_DIGEST,
         TRANSACTION,
@@ -240,7 +241,13 @@ const IF_MODIFIED_SINCE: Parameter = header(
     "If-Modified-Since",
     Kind::Text,
     Value("Sun, 06 Nov 1994 08:49:37 GMT"),
-    "Respond with 304 if the value was written before this second. `If-None-Match` is exact, and takes precedence.",
+    "Respond with 304 if this `Last-Modified` can only be that of the current value. `If-None-Match` takes precedence.",
+);
+const IF_UNMODIFIED_SINCE: Parameter = header(
+    "If-Unmodified-Since",
+    Kind::Text,
+    Value("Fri, 01 Jan 2100 00:00:00 GMT"),
+    "Proceed only if the value was written before this time. `If-Match` takes precedence.",
 );
 const CONTENT_DIGEST: Parameter = header(
     "Content-Digest",

@@ -23,6 +23,8 @@ const MAX_ENVELOPE_BYTES: usize = 16 << 20;
 pub(super) fn render(read: &ReadResponse<'_>, accept: &Accept, service: &KeyValueService) -> KeyResponse {
     let mut response = match &read.status {
         ReadStatus::Ok => representation(read, accept, service),
+        // A 404 takes precedence over a condition (RFC 9110, section 13.2.1).
+        ReadStatus::PreconditionFailed { .. } if is_not_found(read, accept) => representation(read, accept, service),
         ReadStatus::NotModified { context } => KeyResponse {
             status: StatusCode::NOT_MODIFIED,
             // A touch changes the expiry but not the ETag, and a cache updates its stored headers from this response.
@@ -32,7 +34,7 @@ pub(super) fn render(read: &ReadResponse<'_>, accept: &Accept, service: &KeyValu
         },
         ReadStatus::PreconditionFailed { etag } => KeyResponse {
             token: Some(ResponseToken::EtagOnly(etag.clone())),
-            ..Problem::new(Code::PreconditionFailed, "If-Match does not match the current ETag").into()
+            ..Problem::new(Code::PreconditionFailed, "the key has changed since If-Match or If-Unmodified-Since").into()
         },
     };
     response.acks = read.acks.counted();
@@ -69,7 +71,7 @@ pub(super) fn raw_value<'a>(read: &'a ReadResponse<'_>, accept: &Accept) -> Opti
 
 fn representation(read: &ReadResponse<'_>, accept: &Accept, service: &KeyValueService) -> KeyResponse {
     let mut response = match (read.selected(), accept.format(), &read.selection) {
-        ([], Format::Envelope, Selection::All) => envelope(read, service),
+        ([], ..) if !is_not_found(read, accept) => envelope(read, service),
         ([], _, Selection::Sibling(_)) => return not_found(read, "the key has no sibling with this id"),
         ([], ..) => return not_found(read, "the key has no value"),
         (_, Format::Envelope, _) => envelope(read, service),
@@ -84,6 +86,11 @@ fn representation(read: &ReadResponse<'_>, accept: &Accept, service: &KeyValueSe
         response.sibling_count = Some(read.view.values.len());
     }
     response
+}
+
+/// The envelope of all values also describes a key that has none.
+fn is_not_found(read: &ReadResponse<'_>, accept: &Accept) -> bool {
+    read.selected().is_empty() && (accept.format() != Format::Envelope || read.selection != Selection::All)
 }
 
 fn not_found(read: &ReadResponse<'_>, detail: &str) -> KeyResponse {

@@ -27,8 +27,7 @@ pub(crate) fn apply_stored(
         return;
     }
     // nginx ignores `no-cache` in a request. With `Vary`, such a request matches no stored response and creates none.
-    let wants_current =
-        request.get(CACHE_CONTROL).and_then(|list| list.to_str().ok()).is_some_and(|list| list.contains("no-cache"));
+    let wants_current = bypasses_caches(request);
     response::set(response, VARY, if wants_current { "*" } else { VARY_IF_CACHEABLE });
     // No cache reuses a response with `Vary: *`, and a client may write its header back.
     let directives = match content.expires_at {
@@ -42,6 +41,11 @@ pub(crate) fn apply_stored(
     } else {
         response::set(response, CACHE_CONTROL, directives);
     }
+}
+
+/// Returns whether a request has `Cache-Control: no-cache`.
+pub(crate) fn bypasses_caches(request: &HeaderMap) -> bool {
+    request.get(CACHE_CONTROL).and_then(|list| list.to_str().ok()).is_some_and(|list| list.contains("no-cache"))
 }
 
 /// Returns directives with which no cache serves the response for more than `remaining` seconds.

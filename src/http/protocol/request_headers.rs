@@ -134,6 +134,7 @@ fn is_singleton(name: &HeaderName) -> bool {
             | "idempotency-key"
             | "if-modified-since"
             | "if-range"
+            | "if-unmodified-since"
             | "last-event-id"
             | "origin"
             | "range"

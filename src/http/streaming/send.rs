@@ -11,7 +11,7 @@ use dunlin_api::Code;
 use dunlin_model::causal::Content;
 use dunlin_service::kv::ReadResponse;
 use futures_util::stream;
-use hyper::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, IF_RANGE, RANGE};
+use hyper::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, IF_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE, RANGE};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 
@@ -28,6 +28,9 @@ pub(crate) async fn send(
     let size = content.size();
     let applies = head.method == Method::GET && is_unchanged(state, head, read);
     let header = if applies { head.headers.get(RANGE).and_then(|header| header.to_str().ok()) } else { None };
+    if header.is_some() {
+        check_same_bytes(state, head, read)?;
+    }
     let range = match header.map_or(Selected::Whole, |header| select(header, size)) {
         Selected::Whole => 0..size,
         Selected::Partial(range) => {
@@ -56,12 +59,28 @@ pub(crate) async fn send(
     Ok(response)
 }
 
-/// Evaluates `If-Range` (RFC 9110, section 13.1.5). A weak tag never matches. Nor does a date, which two values
-/// can share, so that the client would join parts of both.
+/// Returns false if a date or `If-Range` leaves open that the client would join parts of two values (RFC 9110, section
+/// 13.1.5). Two values can share a date, and an expiry can change the value but not its tag.
 fn is_unchanged(state: &HttpState, head: &Parts, read: &ReadResponse<'_>) -> bool {
-    let Some(validator) = head.headers.get(IF_RANGE) else { return true };
-    match validator.to_str().ok().and_then(|text| text.strip_prefix('"')?.strip_suffix('"')) {
-        Some(tag) => state.service.is_current(read, tag),
-        None => false,
+    match head.headers.get(IF_RANGE) {
+        Some(tag) => is_strong_match(state, read, tag.to_str().unwrap_or_default()) && !read.view.hides_expired,
+        None => head.headers.contains_key(IF_MATCH) || !head.headers.contains_key(IF_UNMODIFIED_SINCE),
     }
+}
+
+/// Fails if `If-Match` has only the tags of other bytes, such as those that a proxy has compressed.
+fn check_same_bytes(state: &HttpState, head: &Parts, read: &ReadResponse<'_>) -> Result<(), Problem> {
+    let lines = head.headers.get_all(IF_MATCH).into_iter().filter_map(|line| line.to_str().ok());
+    let mut tags = lines.flat_map(|line| line.split(',')).map(str::trim);
+    if head.headers.contains_key(IF_MATCH) && !tags.any(|tag| tag == "*" || is_strong_match(state, read, tag)) {
+        let detail =
+            "with Range, If-Match needs the unchanged ETag of the value, not that of a compressed or other form";
+        return Err(Problem::new(Code::PreconditionFailed, detail));
+    }
+    Ok(())
+}
+
+fn is_strong_match(state: &HttpState, read: &ReadResponse<'_>, tag: &str) -> bool {
+    let token = tag.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    token.is_some_and(|token| state.service.is_current(read, token))
 }

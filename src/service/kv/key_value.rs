@@ -223,11 +223,10 @@ impl KeyValueService {
         Ok(attributes.into_content(Bytes::new(), self.default_ttl_ms(key)))
     }
 
-    /// Returns whether the entity tag `tag` stands for the state that `read` has found.
+    /// Returns whether `tag` is exactly the entity tag of a raw value in the state that `read` has found.
     pub fn is_current(&self, read: &ReadResponse<'_>, tag: &str) -> bool {
         let token = Token::verify(&self.config.secrets.accepted(), &read.key, tag);
-        // Expiry changes the visible value without changing the hash.
-        token.is_ok_and(|token| token.live_hash == read.view.live_hash) && !read.view.hides_expired
+        token.is_ok_and(|token| read.view.is_described_by(&token))
     }
 
     /// Returns a scoped token for access that `caller` must have.

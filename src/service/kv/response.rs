@@ -7,8 +7,11 @@ use crate::auth::TokenSecrets;
 use dunlin_api::Consistency;
 use dunlin_core::replication::{Explanation, KeyView, Sibling, WriteResult};
 use dunlin_model::base::{Key, WallTime};
-use dunlin_model::causal::{Actor, Token, TokenSecret};
+use dunlin_model::causal::{Actor, Token, TokenSecret, WriteMode};
 use std::fmt;
+
+/// The resolution of an HTTP date.
+const SECOND_MS: u64 = 1000;
 
 /// The result of a request for one key, with diagnostics that accompany both success and failure.
 #[derive(Debug)]
@@ -113,7 +116,7 @@ pub enum ReadStatus {
         /// A token that covers only the siblings that the client's tags already cover.
         context: String,
     },
-    /// `if_match` does not match the current state.
+    /// `if_match` does not match the current state, or the key was modified since a date.
     PreconditionFailed {
         /// A token for the current state that covers no sibling.
         etag: String,
@@ -222,16 +225,38 @@ impl ReadResponse<'_> {
         self.view.token(&self.secrets.signing(), &self.key, returned.into_iter())
     }
 
-    /// Changes the status to [`ReadStatus::NotModified`] if the key's only value was written before `time`.
-    ///
-    /// The write time is not rounded down to seconds like `Last-Modified`, because the client may have an earlier value
-    /// from the same second. Write times do not show when a sibling or an increment arrived or expired.
-    pub fn apply_modified_since(&mut self, time: WallTime) {
-        let [value] = self.selected() else { return };
-        let is_alone = self.view.values.len() == 1 && !self.view.hides_expired && !value.content.is_counter();
-        if self.status == ReadStatus::Ok && is_alone && value.content.written_at.wall() < time {
+    /// Returns a date that stands for the value alone: its write time, rounded up to a second. There is none while another
+    /// write could get the same date, or if a sibling from the following second could have outlived its winner (race rule).
+    pub fn exact_date(&self, now: WallTime) -> Option<WallTime> {
+        let Sibling { dot, content, .. } = self.only_value()?;
+        let written_ms = content.written_at.wall().0;
+        let is_plain = content.mode == WriteMode::Plain && self.selection == Selection::All;
+        let is_exact = (dot.actor == Actor::STRONG || is_plain) && now.0.saturating_sub(written_ms) >= SECOND_MS;
+        is_exact.then(|| WallTime((written_ms / SECOND_MS + 1) * SECOND_MS))
+    }
+
+    /// Changes the status to [`ReadStatus::NotModified`] if a client whose copy has this `date` has the current value.
+    pub fn apply_modified_since(&mut self, date: WallTime, now: WallTime) {
+        let Some(value) = self.only_value().filter(|value| value.content.written_at.wall() < date) else { return };
+        // Any other date may be that of a newer sibling, which has since expired or been deleted.
+        let is_current = value.dot.actor == Actor::STRONG || date > now || self.exact_date(now) == Some(date);
+        if self.status == ReadStatus::Ok && is_current {
             self.status = ReadStatus::NotModified { context: self.context([]) };
         }
+    }
+
+    /// Changes the status to [`ReadStatus::PreconditionFailed`] unless all values were written before `date`. Write times
+    /// are not rounded down, because the client may have an earlier value from the same second.
+    pub fn apply_unmodified_since(&mut self, date: WallTime) {
+        if self.view.values.iter().any(|value| value.content.written_at.wall() >= date) {
+            self.status = ReadStatus::PreconditionFailed { etag: self.context([]) };
+        }
+    }
+
+    /// Returns `None` for siblings and counters, because write times do not show when a part of them arrived or expired.
+    fn only_value(&self) -> Option<&Sibling> {
+        let is_alone = self.view.values.len() == 1 && !self.view.hides_expired;
+        self.selected().first().filter(|value| is_alone && !value.content.is_counter())
     }
 
     pub(super) fn evaluate(&self, conditions: &VerifiedPreconditions) -> ReadStatus {
