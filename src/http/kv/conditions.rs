@@ -1,7 +1,9 @@
 //! Parsing of the `where` list of a query or of a comparison.
 
 use crate::protocol::problem::Problem;
+use bytes::Bytes;
 use dunlin_api::Code;
+use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::filter::{JsonText, MAX_CONDITIONS, MAX_OPERAND_DEPTH, Operator, Pointer, ValueCondition};
 use serde_json::Value;
 
@@ -21,6 +23,16 @@ pub(crate) struct Conditions {
 pub(crate) fn invalid_at(field_path: &str, reason: impl std::fmt::Display) -> Problem {
     Problem::new(Code::ParameterInvalid, format!("{field_path}: {reason}"))
         .with(|details| details.parameter = Some(field_path.into()))
+}
+
+/// Fails if `value` could only equal a large value, which no comparison reads.
+pub(super) fn comparable(value: Vec<u8>) -> Result<Bytes, Problem> {
+    if value.len() > MAX_INLINE_VALUE_BYTES {
+        let detail = "a value above 1 MiB cannot be compared or searched for; compare its revision or ETag, or store its \
+                      digest in another key";
+        return Err(Problem::new(Code::ValueTooLarge, detail).limit(MAX_INLINE_VALUE_BYTES));
+    }
+    Ok(value.into())
 }
 
 /// Returns the size of an operand without optional whitespace and escapes, as far as `serde_json` can remove them.

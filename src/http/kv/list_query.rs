@@ -1,6 +1,6 @@
 //! Parsing of the query of a listing, and the cursor format.
 
-use super::conditions::{Conditions, invalid_at};
+use super::conditions::{Conditions, comparable, invalid_at};
 use super::parameters::LIST;
 use super::query::{digits, invalid_value, set_option};
 use crate::protocol::problem::Problem;
@@ -138,7 +138,7 @@ impl ListQuery {
             }
             ("cursor", _) => *cursor = bytes,
             ("limit", text) => self.limit = Some(parse_limit(text)?),
-            ("value", _) => Arc::make_mut(request.filter.get_or_insert_default()).value = Some(bytes.into()),
+            ("value", _) => Arc::make_mut(request.filter.get_or_insert_default()).value = Some(comparable(bytes)?),
             ("values", "true") => request.detail = ListDetail::Values,
             ("values", "false") => request.detail = ListDetail::Summary,
             ("values" | "reverse" | "count", _) => return Err(invalid_value(name, &["true", "false"])),

@@ -1,7 +1,7 @@
 //! `POST /txn`: a one-shot transaction.
 
 use super::batch::{self, KeyFields, decode};
-use super::conditions::{Conditions, invalid_at};
+use super::conditions::{Conditions, comparable, invalid_at};
 use super::explain;
 use super::parameters::TXN;
 use super::query::KeyQuery;
@@ -106,7 +106,7 @@ fn comparison(index: usize, given: TxnComparison, patterns: &mut Conditions) -> 
     let key = path::parse_key(decode("key", key, key_b64).map_err(|error| invalid(&error))?)?;
     let comparison = match (value.is_some() || value_b64.is_some(), revision, exists, conditions) {
         (true, None, None, None) => {
-            Comparison::Value(decode("value", value, value_b64).map_err(|error| invalid(&error))?.into())
+            Comparison::Value(comparable(decode("value", value, value_b64).map_err(|error| invalid(&error))?)?)
         }
         (false, Some(revision), None, None) => Comparison::Revision(revision),
         (false, None, Some(true), None) => Comparison::Exists,

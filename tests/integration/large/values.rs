@@ -75,6 +75,11 @@ fn json_responses_omit_the_value(cluster: &Cluster) {
         assert_eq!((&item["size"], &item["truncated"]), (&json!(MIB + 1), &json!(true)), "{item}");
         assert_eq!((item.get("value"), item.get("value_b64")), (None, None));
     }
+    let large = "x".repeat(MIB + 1);
+    let comparison = json!({"if": [{"key": "strong/key", "value": large}]});
+    for request in [post("/txn", &comparison), post("/query", &json!({"value": large}))] {
+        expect_problem(413, "value_too_large", cluster.send(request));
+    }
     let is_empty = json!({"if": [{"key": "strong/key", "value": ""}]});
     assert_eq!(json(post("/txn", &is_empty))["succeeded"], false);
     // The highest prefix and the highest key of a client are next to the internal keys.
