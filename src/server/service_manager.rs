@@ -1,7 +1,10 @@
 //! Tells systemd when the node is ready, so that `systemctl restart` waits for that.
 
 use dunlin_runtime::handle::CoreHandle;
-use sd_notify::NotifyState;
+use socket2::{Domain, SockAddr, Socket, Type};
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::time::Duration;
 
 /// Delay between two checks of the readiness.
@@ -13,16 +16,27 @@ pub(crate) async fn report_readiness(core: CoreHandle) {
     while !core.status().ready {
         let reasons = core.status().reasons.join("; ");
         if reasons != reported {
-            notify(&[NotifyState::Status(&format!("not ready: {reasons}"))]);
+            notify(&format!("STATUS=not ready: {reasons}\n"));
             reported = reasons;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    notify(&[NotifyState::Ready, NotifyState::Status("")]);
+    notify("READY=1\nSTATUS=\n");
 }
 
-fn notify(state: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(state) {
+fn notify(state: &str) {
+    if let Some(socket) = std::env::var_os("NOTIFY_SOCKET")
+        && let Err(error) = send(socket.into_vec(), state)
+    {
         tracing::warn!(%error, "cannot notify the service manager at NOTIFY_SOCKET");
     }
+}
+
+/// Implements sd_notify(3), in which `@` stands for the zero byte that starts an abstract address.
+fn send(mut address: Vec<u8>, state: &str) -> io::Result<()> {
+    if let Some(first @ b'@') = address.first_mut() {
+        *first = 0;
+    }
+    let address = SockAddr::unix(OsStr::from_bytes(&address))?;
+    Socket::new(Domain::UNIX, Type::DGRAM, None)?.send_to(state.as_bytes(), &address).map(drop)
 }

@@ -33,6 +33,21 @@ fn readiness_reaches_the_service_manager_and_the_health_check_notices_a_stopped_
     assert!(status == Some(1) && output.contains("the cluster is not healthy"), "{output}");
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn readiness_reaches_an_abstract_socket() {
+    use std::os::linux::net::SocketAddrExt;
+    let cluster = Cluster::init(&[("a", free_port_pair())]);
+    let name = cluster.path("notify").display().to_string();
+    let manager = UnixDatagram::bind_addr(&std::os::unix::net::SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
+    manager.set_nonblocking(true).unwrap();
+    let mut command = cluster.command("a");
+    command.args(["--node-http-address", "127.0.0.1:0"]).env("NOTIFY_SOCKET", format!("@{name}"));
+    let _node = Node::start(command);
+    let mut buffer = [0; 4096];
+    wait_for("readiness", || manager.recv(&mut buffer).ok().filter(|_| buffer.starts_with(b"READY=1")));
+}
+
 #[test]
 fn options_share_one_syntax_of_durations() {
     let (_cluster, node) = single_node(&[]);
