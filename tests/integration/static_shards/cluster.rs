@@ -1,4 +1,4 @@
-//! The eight nodes of `configs/sharding.toml`, through the loss of a node.
+//! The nodes of `configs/sharding.toml`, and shards of two, through the loss of a node.
 
 use crate::support::dev_cluster::Cluster;
 use crate::support::guide::run_examples;
@@ -6,9 +6,11 @@ use crate::support::process::wait_for;
 use dunlin_client::{Method, Request};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::fs;
 
 const SHARDING_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/configs/sharding.toml");
+const SHARDS: [&str; 4] = ["north", "east", "south", "west"];
 
 fn get_json(cluster: &Cluster, path: &str) -> Value {
     cluster.send(Request::raw(Method::GET, path).at(0)).json().unwrap()
@@ -17,20 +19,39 @@ fn get_json(cluster: &Cluster, path: &str) -> Value {
 #[test]
 #[ignore = "slow tier"]
 fn shards_keep_their_keys_through_the_loss_of_a_node() {
+    let file = fs::read_to_string(SHARDING_FILE).unwrap();
+    assert!(!file.contains("sloppy"));
+    lose_a_node(&file, 3);
+}
+
+#[test]
+#[ignore = "slow tier"]
+fn sloppy_shards_of_two_stay_writable_through_the_loss_of_a_node() {
+    let mut file = String::from("sloppy = true\n");
+    for (index, name) in SHARDS.into_iter().enumerate() {
+        let [first, second] = [0, 1].map(|at| format!("'127.0.0.1:{}'", 8080 + 2 * index + at));
+        file += &format!("[[shard]]\nname = '{name}'\nidx = {index}\naddress = {first}\nreplicas = [{second}]\n");
+    }
+    lose_a_node(&file, 2);
+}
+
+fn lose_a_node(sharding: &str, replicas: usize) {
     let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("sharding.toml");
+    fs::write(&file, sharding).unwrap();
     let cluster = Cluster::start_with(|dev| {
-        dev.args(["--sharding", SHARDING_FILE, "--consistency", "eventual", "--data"]).arg(directory.path().join("c"));
+        dev.arg("--sharding").arg(&file).args(["--consistency", "eventual", "--data"]).arg(directory.path().join("c"));
     });
-    assert_eq!(cluster.urls.len(), 8);
+    assert_eq!(cluster.urls.len(), SHARDS.len() * replicas);
     run_examples(include_str!("../../../docs/guide/static-shards.md"), &cluster.urls[0]);
     let keys: Vec<String> = (0..40).map(|number| format!("key{number}")).collect();
     keys.iter().for_each(|key| cluster.put(key.as_bytes(), key.as_bytes()));
     let shard_of = |key: &str| {
         let placement = get_json(&cluster, &format!("/cluster/ring/{key}"));
-        let shard = ["north", "east", "south", "west"].iter().position(|name| placement["shard"] == *name).unwrap();
-        let mut nodes: Vec<&str> = (0..2).map(|at| placement["primaries"][at]["name"].as_str().unwrap()).collect();
-        nodes.sort_unstable();
-        assert_eq!(nodes, [format!("node{}", 2 * shard + 1), format!("node{}", 2 * shard + 2)]);
+        let shard = SHARDS.iter().position(|name| placement["shard"] == *name).unwrap();
+        let nodes = (0..replicas).map(|at| placement["primaries"][at]["name"].as_str().unwrap().to_owned());
+        let expected = (1..=replicas).map(|number| format!("node{}", replicas * shard + number));
+        assert_eq!(BTreeSet::from_iter(nodes), BTreeSet::from_iter(expected));
         shard
     };
     assert_eq!(keys.iter().map(|key| shard_of(key)).max(), Some(3));
