@@ -1,8 +1,6 @@
-# Builds an image that runs one node:
+# Builds an image that runs one node. See docs/guide/containers.md.
 #
 #   docker build --tag dunlin .
-#   docker run --rm --volume dunlin:/data dunlin serve --init --tls-require-https=false
-#   docker run --publish 8101:8101 --volume dunlin:/data dunlin
 #
 # To use an existing binary instead of compiling, add `--build-context binary=DIR`, where DIR contains `dunlin`.
 

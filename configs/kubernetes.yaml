@@ -1,7 +1,9 @@
 # A cluster of three or more nodes. Push the image to a registry, set `image` below, and run:
 #
-#   dunlin cluster init --shared --dir cluster \
+#   dunlin cluster init --shared --https --dir cluster \
 #     --nodes dunlin-0=dunlin-0.dunlin:7400,dunlin-1=dunlin-1.dunlin:7400,dunlin-2=dunlin-2.dunlin:7400
+#   dunlin certs http --dir cluster --node new --hosts dunlin-http,127.0.0.1 --hosts=dunlin-{0..9}.dunlin
+#   mv cluster/new/* cluster/
 #   kubectl create secret generic dunlin --from-file=cluster
 #   kubectl apply -f configs/kubernetes.yaml
 #   own=$(kubectl exec dunlin-0 -- cat /data/node/admin-token)
@@ -12,7 +14,7 @@
 #   kubectl scale statefulset dunlin --replicas 5
 #   kubectl exec dunlin-0 -- dunlin cluster apply --wait --add dunlin-3,dunlin-4 --token "$token"
 #
-# See docs/guide/containers.md for removing nodes, HTTPS and certificate rotation.
+# See docs/guide/containers.md for removing nodes and certificate rotation.
 
 apiVersion: v1
 kind: Service
@@ -90,8 +92,9 @@ spec:
     metadata:
       labels: {app: dunlin}
       annotations:
-        # The scraper needs a token with the role metrics.
+        # The scraper needs ca.pem, and a token with the role metrics.
         prometheus.io/scrape: "true"
+        prometheus.io/scheme: https
         prometheus.io/port: "8101"
     spec:
       automountServiceAccountToken: false
@@ -123,26 +126,27 @@ spec:
                 fieldRef: {fieldPath: metadata.name}
             - {name: DUNLIN_NODE_ADVERTISE_ADDRESS, value: "$(DUNLIN_NODE_NAME).dunlin:7400"}
             - {name: DUNLIN_NODE_DATA_DIR, value: /data/node}
-            # Clients must authenticate, but their tokens cross the pod network in clear text.
-            - {name: DUNLIN_TLS_REQUIRE_HTTPS, value: "false"}
             - {name: DUNLIN_NODE_HTTP_ADDRESS, value: "[::]:8101"}
             - {name: DUNLIN_LOG_FORMAT, value: json}
+            # For the commands in `kubectl exec`.
+            - {name: DUNLIN_URL, value: "https://127.0.0.1:8101"}
+            - {name: DUNLIN_CA, value: /etc/dunlin/ca.pem}
           ports:
             - {name: http, containerPort: 8101}
             - {name: peers, containerPort: 7400, protocol: UDP}
             - {name: membership, containerPort: 7401, protocol: UDP}
           # Allows up to ten minutes for log recovery.
           startupProbe:
-            httpGet: {path: /livez, port: http}
+            httpGet: {path: /livez, port: http, scheme: HTTPS}
             periodSeconds: 5
             failureThreshold: 120
           livenessProbe:
-            httpGet: {path: /livez, port: http}
+            httpGet: {path: /livez, port: http, scheme: HTTPS}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: http}
+            httpGet: {path: /readyz, port: http, scheme: HTTPS}
             periodSeconds: 2
           securityContext:
             allowPrivilegeEscalation: false

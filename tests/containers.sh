@@ -56,8 +56,13 @@ eventually() {
 }
 
 token=
+# The CA certificate, if the nodes serve HTTPS.
+ca=
 # http PORT PATH [CURL OPTIONS]
-http() { curl --fail --silent --max-time 10 ${token:+--header "Authorization: Bearer $token"} "${@:3}" "http://127.0.0.1:$1$2"; }
+http() {
+    curl --fail --silent --max-time 10 ${token:+--header "Authorization: Bearer $token"} ${ca:+--cacert "$ca"} \
+        "${@:3}" "http${ca:+s}://127.0.0.1:$1$2"
+}
 put() { http "$1" "/kv/$2" --request PUT --data "$2"; }
 # Succeeds if the node on port $1 reads the key $2 from three replicas.
 has_three_replicas() {
@@ -70,10 +75,19 @@ create_token() { "$engine" exec "$1" dunlin token create --role admin --token "$
 
 single() {
     "$engine" network create "$prefix"
-    node() { "$engine" run --detach --name "$prefix-$1" --network "$prefix" --volume "$prefix-$1:/data" "${@:2}"; }
+    grep '^DUNLIN_' docs/guide/containers.md > "$scratch/1.env"
+    for number in 2 3; do sed 's|=/data/https|=/first/https|' "$scratch/1.env" > "$scratch/$number.env"; done
+    node() {
+        "$engine" run --detach --name "$prefix-$1" --network "$prefix" --env-file "$scratch/$1.env" \
+            --volume "$prefix-$1:/data" "${@:2}"
+    }
     ! "$engine" run --rm "$DUNLIN_IMAGE" serve --tls-require-https=false || fail "a cluster was created without --init"
-    "$engine" run --rm --volume "$prefix-1:/data" "$DUNLIN_IMAGE" serve --init --tls-require-https=false
+    once() { "$engine" run --rm --env-file "$scratch/1.env" --volume "$prefix-1:/data" "$DUNLIN_IMAGE" "$@"; }
+    once serve --init
+    once certs http --dir /data --node https --hosts localhost,127.0.0.1
     node 1 --publish 8101:8101 "$DUNLIN_IMAGE"
+    ca=$scratch/ca.pem
+    "$engine" cp "$prefix-1:/data/ca.pem" "$ca"
     eventually http 8101 /readyz
     ! put 8101 anonymous || fail "an anonymous client could write"
     token=$(create_token "$prefix-1" /data)
@@ -88,8 +102,7 @@ single() {
     echo '--> two more containers join'
     cluster() { "$engine" exec --env "DUNLIN_TOKEN=$token" "$prefix-1" dunlin cluster "$@"; }
     ticket=$(cluster invite)
-    node 2 "$DUNLIN_IMAGE" serve --join "$ticket" --tls-require-https=false
-    node 3 "$DUNLIN_IMAGE" serve --join "$ticket" --tls-require-https=false
+    for number in 2 3; do node $number --volume "$prefix-1:/first:ro" "$DUNLIN_IMAGE" serve --join "$ticket"; done
     cluster apply --wait --timeout 5m --add node2,node3
     eventually has_three_replicas 8101 first
     token=
@@ -136,7 +149,7 @@ PYTHON
 kubernetes() {
     "$engine" network create "$prefix"
     nodes=$(sed -n 's/^# *--nodes //p' configs/kubernetes.yaml)
-    "$engine" run --rm --volume "$prefix-secret:/data" "$DUNLIN_IMAGE" cluster init --shared --dir /data --nodes "$nodes"
+    "$engine" run --rm --volume "$prefix-secret:/data" "$DUNLIN_IMAGE" cluster init --shared --https --dir /data --nodes "$nodes"
     pod() {
         local options=()
         while read -r option; do options+=("$option"); done < <(pod_options "dunlin-$1")
@@ -148,6 +161,8 @@ kubernetes() {
     pod 0 --publish 127.0.0.1:8101:8101
     pod 1
     pod 2
+    ca=$scratch/ca.pem
+    "$engine" exec "$prefix-0" cat /etc/dunlin/ca.pem > "$ca"
     eventually http 8101 /readyz
     ! put 8101 anonymous || fail "an anonymous client could write"
     token=$(create_token "$prefix-0" /data/node)
@@ -207,5 +222,6 @@ for suite in "$@"; do
     *) fail "unknown suite: $suite" ;;
     esac
     remove_all
+    ca=
 done
 echo 'all container checks passed'

@@ -119,7 +119,7 @@ is_ready() { kubectl wait --for condition=Ready --timeout 20s pod "$@"; }
 # http ADDRESS PATH [CURL OPTIONS]
 http() {
     curl --fail-with-body --silent --show-error --max-time 10 --connect-to "::$1:" \
-        ${token:+--header "Authorization: Bearer $token"} "${@:3}" "http://dunlin-http:8101$2"
+        ${token:+--header "Authorization: Bearer $token"} --cacert cluster/ca.pem "${@:3}" "https://dunlin-http:8101$2"
 }
 put() { http "$service" "/kv/$1" --request PUT --data "$1"; }
 # Succeeds if the pod $1 reads the key $2 from three replicas.
@@ -140,7 +140,9 @@ start_machine
 
 step 'three pods form a cluster'
 kubectl label namespace default pod-security.kubernetes.io/enforce=restricted
-./dunlin cluster init --shared --dir cluster --partitions 32 --nodes "$(sed -n 's/^# *--nodes //p' "$manifest")"
+./dunlin cluster init --shared --https --dir cluster --partitions 32 --nodes "$(sed -n 's/^# *--nodes //p' "$manifest")"
+./dunlin certs http --dir cluster --node new --hosts dunlin-http,127.0.0.1
+mv cluster/new/* cluster/
 kubectl create secret generic dunlin --from-file=cluster
 # All pods must fit on one small machine.
 sed -e "s|image: dunlin|image: $DUNLIN_IMAGE:node|" -e 's|topologyKey: .*|topologyKey: unused|' \

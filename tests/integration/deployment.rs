@@ -139,8 +139,8 @@ fn container_environment_variables_are_settings() {
     for path in ["Dockerfile", "compose.yaml", "configs/kubernetes.yaml"] {
         let text = read(path);
         let mut set = words(&text, "DUNLIN_");
-        // Compose reads this variable itself.
-        set.remove("DUNLIN_IMAGE");
+        // Compose and the commands read these variables.
+        set.retain(|name| !["DUNLIN_IMAGE", "DUNLIN_URL", "DUNLIN_CA"].contains(name));
         assert!(set.len() > 1, "{path} sets {set:?}");
         assert!(
             set.iter().all(|name| settings.contains(*name)),
