@@ -14,7 +14,8 @@ const VERIFIED_RESTARTS: f64 = 0.3;
 pub(super) fn inject(world: &mut World, node: usize) -> bool {
     // Corruption can cost votes on strong keys, of which a majority must remain. Eventual keys need no such care.
     let config = world.cx.config();
-    let may_overlap = config.strong.is_none() && config.replicas >= 3 && world.nodes.disk_losses() < MAX_DISK_LOSSES;
+    let has_strong_keys = config.strong.is_some() || world.nodes.newest_layout().has_had_strong_keys();
+    let may_overlap = !has_strong_keys && config.replicas >= 3 && world.nodes.disk_losses() < MAX_DISK_LOSSES;
     if !may_overlap && !may_lose_disk(world, node) {
         return false;
     }

@@ -21,7 +21,7 @@ const OBSERVATION_INTERVAL: Duration = Duration::from_millis(5);
 const EXIT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The faults end after this many failed attempts. Without faults, an attempt must succeed within the same number.
-const MAX_ATTEMPTS: usize = 30;
+pub(super) const MAX_ATTEMPTS: usize = 30;
 const ATTEMPT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The response to a request, or `None` if its node has exited.

@@ -1,6 +1,6 @@
 //! Changes the schema of the table beside writes, crashes and other changes (freeze rule).
 
-use super::schema_requests::{Response, Step, repeat, send};
+use super::schema_requests::{MAX_ATTEMPTS, Response, Step, repeat, send};
 use super::stages::config;
 use crate::checkers::Property;
 use crate::config::{Fault, RunConfig, pick};
@@ -90,9 +90,12 @@ fn change_schema(simulation: &mut Simulation, schema: KeySchema, mut crash: Opti
     repeat(simulation, |simulation, attempt| {
         // A put during the proposal usually cancels the change.
         let races_with_proposal = attempt == 0 && simulation.world.cx.random().chance(0.5);
+        // A put can also reach a node before the freeze does, so the racing ends with the faults.
+        let races_with_freeze = attempt <= MAX_ATTEMPTS;
         let mut puts = Vec::new();
         let responses = send(simulation, &requests, crash.take(), |simulation, step| {
-            if step != Step::Proposing || races_with_proposal {
+            let races = if step == Step::Proposing { races_with_proposal } else { races_with_freeze };
+            if races {
                 puts.push(start_put(simulation, &before));
             }
         })?;
