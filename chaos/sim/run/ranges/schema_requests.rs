@@ -4,7 +4,7 @@ use crate::checkers::Property;
 use crate::engine::Phase;
 use crate::run::script::{Pending, spawn, wait_for};
 use crate::run::simulation::Simulation;
-use crate::workload::{NodeIo, PROPOSALS, ProcessId};
+use crate::workload::{ClusterIo, NodeIo, PROPOSALS, ProcessId};
 use dunlin_core::control::LiveLayouts;
 use dunlin_core::schema::{SchemaDriver, SchemaError, Switch, can_end_freeze};
 use dunlin_model::ring::{Layout, SchemaChange};
@@ -113,6 +113,21 @@ pub(super) fn send(
         sent.iter().all(|(_, response)| response.borrow().is_some()) && is_settled(simulation)
     })?;
     sent.into_iter().map(|(_, response)| response.take()).collect()
+}
+
+/// Runs a script that writes between two requests. The next layout change can still commit a freeze whose proposer has
+/// crashed, and the writes then wait for a node to end it.
+pub(super) fn run_writes(
+    simulation: &mut Simulation,
+    step: &str,
+    script: impl AsyncFnOnce(ClusterIo) + 'static,
+) -> Option<()> {
+    let result = spawn(simulation, script);
+    let mut takeovers = BTreeMap::new();
+    wait_for(simulation, step, OBSERVATION_INTERVAL, |simulation| {
+        end_abandoned_freezes(simulation, &mut takeovers);
+        result.borrow().is_some()
+    })
 }
 
 /// Starts a driver on each node that could end a freeze, unless one is `running` there.

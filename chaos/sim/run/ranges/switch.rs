@@ -1,6 +1,6 @@
 //! Changes the schema of the table beside writes, crashes and other changes (freeze rule).
 
-use super::schema_requests::{MAX_ATTEMPTS, Response, Step, repeat, send};
+use super::schema_requests::{MAX_ATTEMPTS, Response, Step, repeat, run_writes, send};
 use super::stages::config;
 use crate::checkers::Property;
 use crate::config::{Fault, RunConfig, pick};
@@ -73,14 +73,13 @@ fn change_schemas(simulation: &mut Simulation, changes: usize, crashes: &[Option
 fn change_schema(simulation: &mut Simulation, schema: KeySchema, mut crash: Option<Step>) -> Option<()> {
     let before = simulation.world.nodes.newest_layout();
     let layout = Arc::clone(&before);
-    run_script(simulation, "writing before the change", async move |cluster| {
+    run_writes(simulation, "writing before the change", async move |cluster| {
         let draw = |_| layout.place(Key::new(draw_key(&cluster, FIRST_GROUP)).expect("the key is short"));
         let keys = Vec::from_iter((0..LEFTOVERS).map(draw));
         for key in &keys {
             cluster.until_success(async |node| overwrite(&node, key, Some("leftover".into())).await).await;
         }
         delete(&cluster, &keys).await;
-        Ok(())
     })?;
     let requests = draw_requests(simulation.world.cx.random(), &before, schema);
     let switch = requests[0].last().expect("a request is not empty");
@@ -217,9 +216,8 @@ fn check_puts(simulation: &mut Simulation, puts: Vec<RacingPut>) -> Option<bool>
 }
 
 fn empty_table(simulation: &mut Simulation) -> Option<()> {
-    run_script(simulation, "emptying the table", async |cluster| {
+    run_writes(simulation, "emptying the table", async |cluster| {
         delete(&cluster, &cluster.until_success(list_everywhere).await).await;
-        Ok(())
     })
 }
 
