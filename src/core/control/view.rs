@@ -224,9 +224,12 @@ impl View {
 
     /// Returns whether this node may have forgotten a namespace. It then cannot refuse a request for lack of a setting.
     pub(crate) fn may_lack_namespaces(&self) -> bool {
-        self.lacks_policies
-            || self.store_check != StoreCheck::Confirmed
-            || self.layouts.freshness != LayoutFreshness::Current
+        self.lacks_policies || self.may_lack_layouts()
+    }
+
+    /// Returns whether this node may have forgotten a layout that it has acknowledged.
+    pub(crate) fn may_lack_layouts(&self) -> bool {
+        self.store_check != StoreCheck::Confirmed || self.layouts.freshness != LayoutFreshness::Current
     }
 
     /// Returns whether the cluster may have collected the GC epoch of this node's newest layout.

@@ -48,6 +48,7 @@ impl<'a, N: NodeClient, C: ControlClient> SchemaDriver<'a, N, C> {
     /// Changes the schemas of different prefixes in this order, and returns once their keys are usable. The other settings
     /// of a prefix that has its schema already are not changed.
     pub async fn switch(&self, switches: &[Switch]) -> Result<(), SchemaError<C::Error>> {
+        self.await_current_layouts(switches).await?;
         let mut rest = switches;
         while let Some((first, later)) = rest.split_first() {
             let deadline = self.time() + PROPOSAL_TIMEOUT + COMPLETION_TIMEOUT;
@@ -69,6 +70,18 @@ impl<'a, N: NodeClient, C: ControlClient> SchemaDriver<'a, N, C> {
                     && self.control.status().gateway_version.is_none_or(|version| version >= newest.version)
             };
             self.await_completion(&strong.unwrap_or(first).prefix, deadline, is_done).await?;
+        }
+        Ok(())
+    }
+
+    /// A node that has lost its disk or returned to an earlier one would take the schemas of an old layout for the current ones.
+    async fn await_current_layouts(&self, switches: &[Switch]) -> Result<(), SchemaError<C::Error>> {
+        let deadline = self.time() + PROPOSAL_TIMEOUT;
+        while switches.iter().any(Switch::names_schema) && self.node.view().may_lack_layouts() {
+            if self.time() >= deadline {
+                return Err(SchemaError::OutdatedLayouts);
+            }
+            self.pause().await;
         }
         Ok(())
     }
@@ -103,6 +116,7 @@ impl<'a, N: NodeClient, C: ControlClient> SchemaDriver<'a, N, C> {
 
     /// Fails if one of `switches` would be refused at present, when they are made in this order. Changes nothing.
     pub async fn check(&self, switches: &[Switch]) -> Result<(), SchemaError<C::Error>> {
+        self.await_current_layouts(switches).await?;
         let edits = Vec::from_iter(switches.iter().filter_map(Switch::policy_edit));
         let policies = self.control.status().policies;
         policies.edited(self.node.now().wall, self.node.view().me, &edits).map_err(SchemaError::Policy)?;

@@ -19,6 +19,8 @@ pub enum SchemaError<E> {
     Invalid(LayoutError),
     /// These nodes are unreachable.
     NodesDown(Vec<String>),
+    /// This node could not confirm in time that it has the current layouts.
+    OutdatedLayouts,
     /// Another layout change did not finish in time.
     ChangeInProgress,
     /// Another change waits for these nodes.

@@ -28,6 +28,11 @@ impl Switch {
         !self.needs_empty_prefix && self.schema_after(layout).converts(layout, &self.prefix)
     }
 
+    /// Returns whether the request has more than the other settings.
+    pub(super) fn names_schema(&self) -> bool {
+        self.is_strong.is_some() || self.is_counter.is_some() || self.partition_segments.is_some()
+    }
+
     /// Returns the request that removes a namespace.
     pub fn removal(prefix: KeyPrefix) -> Switch {
         let settings = Some(PolicyEdit::Remove);

@@ -57,7 +57,7 @@ impl From<PrefixAdminError> for Problem {
             Error::Policy(error) => AccessError::from(error).into(),
             Error::Counters(_) => invalid("type", detail),
             Error::NodesDown(_) => Problem::transient(Code::TooFewReplicas, detail),
-            Error::ChangeInProgress => Problem::transient(Code::NotReady, detail),
+            Error::ChangeInProgress | Error::OutdatedLayouts => Problem::transient(Code::NotReady, detail),
             Error::Incomplete => Problem::new(Code::OutcomeUnknown, detail).in_doubt(),
             Error::Layout(error) => error.into(),
             Error::Listing(error) => error.into(),

@@ -37,6 +37,11 @@ pub enum PrefixAdminError {
     /// Some nodes are unreachable. Nothing was changed.
     #[error("all nodes must be up, so nothing was changed. The request is {0}. Then repeat the request")]
     NodesDown(Blocked),
+    /// This node may have forgotten a change. Nothing was changed.
+    #[error(
+        "this node has not yet confirmed with its peers that it has the current layout; nothing was changed, so repeat the request, or send it to another node"
+    )]
+    OutdatedLayouts,
     /// Another layout change did not finish in time. Nothing was changed.
     #[error(
         "a layout change is in progress; nothing was changed, so repeat the request when `dunlin cluster layout` shows one live version"
@@ -72,6 +77,7 @@ impl PrefixAdminError {
             SchemaError::Policy(error) => error.into(),
             SchemaError::Invalid(error) => error.into(),
             SchemaError::NodesDown(nodes) => Self::NodesDown(Blocked::new(&nodes)),
+            SchemaError::OutdatedLayouts => Self::OutdatedLayouts,
             SchemaError::ChangeInProgress => Self::ChangeInProgress,
             SchemaError::Blocked(nodes) => LayoutServiceError::Blocked(Blocked::new(&nodes)).into(),
             SchemaError::Unfinished(nodes) => LayoutServiceError::Unfinished(Blocked::new(&nodes)).into(),
