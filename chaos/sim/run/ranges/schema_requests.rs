@@ -165,7 +165,7 @@ fn spawn_on<T: 'static>(
     })
 }
 
-/// Returns whether all live layouts of all nodes have the same schemas, and no pending change.
+/// Returns whether all live layouts of all living nodes have the same schemas, and no pending change.
 fn is_settled(simulation: &Simulation) -> bool {
     let nodes = &simulation.world.nodes;
     let newest = nodes.newest_layout();
@@ -174,6 +174,6 @@ fn is_settled(simulation: &Simulation) -> bool {
             && layout.counters == newest.counters
             && layout.partition_keys == newest.partition_keys
     };
-    let mut layouts = nodes.iter().flat_map(|node| node.metadata.layouts().versions());
+    let mut layouts = nodes.living().into_iter().flat_map(|node| nodes[node].metadata.layouts().versions());
     layouts.all(|layout| !SchemaChange::is_pending(layout) && is_same(layout))
 }
