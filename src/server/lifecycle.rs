@@ -49,7 +49,7 @@ use dunlin_service::auth::{
 };
 use dunlin_service::join::JoinServer;
 use dunlin_service::kv::{KeyValueService, ServiceConfig};
-use dunlin_service::policies::AccessAdmin;
+use dunlin_service::policies::{AccessAdmin, follow_majority};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -123,6 +123,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
         store,
         metrics: Arc::clone(&metrics),
     })?;
+    tokio::spawn(follow_majority(control.clone(), Arc::clone(&authenticator), cluster.clone()));
     let history = ClusterHistory::start(&drivers, cluster, clock.clone(), Arc::clone(&metrics));
     let mut state = http_state(&settings, identity.layout.cluster, secrets, &clock, &drivers, metrics, &authenticator);
     let access = AccessAdmin::new(control, Arc::clone(&authenticator), clock.clone());

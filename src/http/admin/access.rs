@@ -48,12 +48,11 @@ pub(super) async fn get_authentication(request: ApiRequest) -> Response {
 )]
 pub(super) async fn set_authentication(request: ApiRequest) -> Result<Response, Problem> {
     let Authentication { enabled } = parse_json(&request.read_body(MAX_BODY_BYTES).await?.value)?;
-    let admin = policy_admin(&request)?;
     if enabled {
-        admin.enable_authentication().await?;
+        policy_admin(&request)?.enable_authentication().await?;
     } else {
         check_can_disable(&request)?;
-        admin.disable_authentication().await?;
+        granting_admin(&request).await?.disable_authentication().await?;
     }
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"authentication": enabled})))
 }
@@ -93,11 +92,11 @@ pub(super) async fn list_users(request: ApiRequest) -> Response {
     responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
 )]
 pub(super) async fn set_user(request: ApiRequest) -> Result<Response, Problem> {
-    let admin = policy_admin(&request)?;
     let body = request.read_body(MAX_BODY_BYTES).await?;
     let name: String = name(&request)?;
     let user: UserRequest = parse_with_grants(&body.value)?;
     let change = json!({"user": name, "set": user.redacted()});
+    let admin = granting_admin(&request).await?;
     if only_creates(&request) {
         admin.create_user(&name, user).await?;
     } else {
@@ -119,7 +118,7 @@ pub(super) async fn update_user(request: ApiRequest) -> Result<Response, Problem
     let user: UserRequest = parse_with_grants(&request.read_body(MAX_BODY_BYTES).await?.value)?;
     let name = name(&request)?;
     let change = json!({"user": name, "set": user.redacted()});
-    policy_admin(&request)?.update_user(&name, user).await?;
+    granting_admin(&request).await?.update_user(&name, user).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
 }
 
@@ -160,9 +159,9 @@ pub(super) async fn list_tokens(request: ApiRequest) -> Response {
     responses((status = 201, description = "The new token. Its secret cannot be retrieved again.", body = NewToken)),
 )]
 pub(super) async fn create_token(request: ApiRequest) -> Result<Response, Problem> {
-    let admin = policy_admin(&request)?;
     let body = request.read_body(MAX_BODY_BYTES).await?;
     let settings: TokenRequest = parse_with_grants(&body.value)?;
+    let admin = granting_admin(&request).await?;
     let (token, error) = admin.create_token(settings.clone(), Some(request.caller.name().into())).await?;
     let mut response = match error {
         None => response::json(StatusCode::CREATED, &token),
@@ -214,12 +213,11 @@ pub(super) async fn list_certificates(request: ApiRequest) -> Response {
     responses((status = 204, description = "The certificate is registered")),
 )]
 pub(super) async fn register_certificate(request: ApiRequest) -> Result<Response, Problem> {
-    let admin = policy_admin(&request)?;
     let body = request.read_body(MAX_BODY_BYTES).await?;
     let id = name(&request)?;
     let CertificateRequest { user, expires_at: Timestamp(expires_at) } = parse_json(&body.value)?;
     let certificate = Certificate { user, created_at: request.state.service.now(), expires_at, revoked: false };
-    admin.register_certificate(&id, &certificate).await?;
+    granting_admin(&request).await?.register_certificate(&id, &certificate).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"certificate": id, "user": certificate.user})))
 }
 
@@ -240,6 +238,14 @@ pub(super) async fn revoke_certificate(request: ApiRequest) -> Result<Response, 
 pub(super) fn policy_admin(request: &ApiRequest) -> Result<&AccessAdmin, Problem> {
     request.state.service.authenticator().authorize_policy_change(&request.caller)?;
     Ok(&request.state.admin()?.access)
+}
+
+/// Like [`policy_admin`], for a change that can grant access. The body must have been read, because a slow one could
+/// outlast a revocation.
+pub(super) async fn granting_admin(request: &ApiRequest) -> Result<&AccessAdmin, Problem> {
+    let admin = &request.state.admin()?.access;
+    admin.authorize_grant(&request.caller).await?;
+    Ok(admin)
 }
 
 /// Returns whether the request has `If-None-Match: *`. Users and namespaces have no ETags, so no other value matches them.

@@ -1,6 +1,6 @@
 //! Listing and revoking tickets and nodes, and rotating the cluster's secrets.
 
-use super::access::name;
+use super::access::{granting_admin, name};
 use crate::audit::with_change;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
@@ -64,6 +64,7 @@ pub(super) async fn revoke_node(request: ApiRequest) -> Result<Response, Problem
 )]
 pub(super) async fn readmit_node(request: ApiRequest) -> Result<Response, Problem> {
     let node = name(&request)?;
+    granting_admin(&request).await?;
     for_change(&request)?.readmit_node(&node).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"node": node, "revoked": false})))
 }

@@ -1,5 +1,6 @@
 //! `/admin/tickets` and `/admin/layout`: inviting nodes, and staging, planning and applying layout changes.
 
+use super::access::granting_admin;
 use super::namespaces::convert_namespaces;
 use crate::audit::with_change;
 use crate::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter};
@@ -52,6 +53,7 @@ pub(super) const FORCE: Parameter = Parameter {
 pub(super) async fn create_ticket(request: ApiRequest) -> Result<Response, Problem> {
     let wanted: TicketRequest = serde_json::from_slice(&request.read_body(MAX_BODY_BYTES).await?.value)
         .map_err(|error| Problem::new(Code::RequestMalformed, format!("invalid ticket request: {error}")))?;
+    granting_admin(&request).await?;
     let ticket = request.state.admin()?.issuer.invite(&wanted, &request.caller, request.state.service.now()).await?;
     let mut response = response::json(StatusCode::CREATED, &ticket);
     response::set(&mut response, CACHE_CONTROL, "no-store");

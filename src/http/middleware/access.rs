@@ -63,6 +63,9 @@ fn authorize(state: &HttpState, endpoint: &Endpoint, head: &Parts, caller: &Call
     if endpoint.scope == Scope::AllKeys || !caller.has_role(endpoint.role) {
         caller.authorize(endpoint.role, b"")?;
     }
+    if endpoint.role == Role::Admin {
+        state.service.authenticator().check_majority(caller)?;
+    }
     // The credentials may have been revoked while this node was down, and an admin's change reaches all nodes.
     if endpoint.role == Role::Admin && !head.method.is_safe() && matches!(caller, Caller::Authenticated(_)) {
         state.service.authenticator().authorize_policy_change(caller)?;

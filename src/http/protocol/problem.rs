@@ -186,9 +186,10 @@ impl From<AccessDenied> for Problem {
     fn from(denied: AccessDenied) -> Problem {
         let detail = denied.to_string();
         match denied {
-            AccessDenied::NotSynchronized | AccessDenied::SavedRules | AccessDenied::Restoring(_) => {
-                Problem::transient(Code::NotReady, detail)
-            }
+            AccessDenied::NotSynchronized
+            | AccessDenied::SavedRules
+            | AccessDenied::CutOff
+            | AccessDenied::Restoring(_) => Problem::transient(Code::NotReady, detail),
             AccessDenied::Unauthenticated => Problem::unauthenticated(detail),
             AccessDenied::CannotDelegate | AccessDenied::CannotAppend | AccessDenied::CannotReadHistory => {
                 Problem::new(Code::Forbidden, detail).not_retryable()

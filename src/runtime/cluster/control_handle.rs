@@ -137,6 +137,11 @@ impl ControlHandle {
         self.confirm_policies_on(PolicyQuorum::Majority, names).await
     }
 
+    /// Waits until the policies of a majority of the nodes are in force on this one.
+    pub async fn refresh_policies(&self) -> Option<Result<(), PolicyError>> {
+        self.confirm_policies(Vec::new()).await
+    }
+
     /// Like [`Self::confirm_policies`], for any quorum.
     pub async fn confirm_policies_on(
         &self,

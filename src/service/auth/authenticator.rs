@@ -33,6 +33,8 @@ pub struct Authenticator {
     synchronized: AtomicBool,
     /// Whether the node has stopped waiting for that, and serves under the policies on its disk.
     uses_saved_rules: AtomicBool,
+    /// Whether the node has lacked a majority for so long that it may have missed a revocation.
+    is_cut_off: AtomicBool,
 }
 
 /// Whether clients without credentials are allowed while authentication is off.
@@ -81,6 +83,7 @@ impl Authenticator {
             passwords: PasswordVerifierCache::new(),
             synchronized: AtomicBool::new(true),
             uses_saved_rules: AtomicBool::new(false),
+            is_cut_off: AtomicBool::new(false),
         }
     }
 
@@ -96,15 +99,30 @@ impl Authenticator {
         self.synchronized.store(true, Ordering::Release);
     }
 
-    /// Stops waiting for peers. Until the policies are synchronized, the saved ones decide requests with credentials, but
-    /// cannot be changed: see [`authorize_policy_change`](Self::authorize_policy_change).
+    /// Stops waiting for peers. Until the policies are synchronized, the node counts as [cut off](Self::check_majority).
     pub fn use_saved_rules(&self) {
         self.uses_saved_rules.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
+        self.is_cut_off.store(is_cut_off, Ordering::Release);
+    }
+
+    /// Fails if this node is cut off from the majority, and so cannot know whether `caller` still has its access.
+    pub fn check_majority(&self, caller: &Caller) -> Result<(), AccessDenied> {
+        let is_cut_off = self.is_cut_off.load(Ordering::Acquire) || caller.freshness() == Some(RulesFreshness::Saved);
+        if is_cut_off && self.is_revocable(caller) { Err(AccessDenied::CutOff) } else { Ok(()) }
+    }
+
+    /// Returns whether another node can have ended the access of `caller`, while authentication is on.
+    pub fn is_revocable(&self, caller: &Caller) -> bool {
+        *caller.credential() != Credential::NodeAdmin && self.rules.load().requires_authentication
     }
 
     /// Checks that `caller`, an admin, may change users, tokens and namespaces. Under saved rules only the node's admin token
     /// may. Any other caller may have lost its access while the node was down, and its change would reach all nodes.
     pub fn authorize_policy_change(&self, caller: &Caller) -> Result<(), AccessDenied> {
+        self.check_majority(caller)?;
         let is_current = caller.freshness().unwrap_or_else(|| self.freshness()) == RulesFreshness::Synchronized;
         if is_current { Ok(()) } else { Err(AccessDenied::SavedRules) }
     }
@@ -145,12 +163,6 @@ impl Authenticator {
     /// Returns the current rules.
     pub fn rules(&self) -> Guard<Arc<AccessRules>> {
         self.rules.load()
-    }
-
-    /// Like [`Caller::authorize_key`], but also fails while a restore has reserved the key.
-    pub(crate) fn authorize_key(&self, caller: &Caller, role: Role, key: &Key) -> Result<(), AccessDenied> {
-        caller.authorize_key(role, key)?;
-        self.rules.load().restores.check_key(caller, key.as_bytes())
     }
 
     /// Returns whether a client without credentials can use more than the public endpoints.

@@ -58,6 +58,13 @@ pub enum AccessDenied {
          start more nodes, or authenticate with the admin-token file in this node's data directory"
     )]
     SavedRules,
+    /// The node lacks a majority, so the caller may have lost its access. Nothing was changed.
+    #[error(
+        "this node cannot reach a majority of the nodes, so it cannot confirm your access; use another node, start more \
+         nodes, or authenticate with the admin-token file in this node's data directory. Keys stay available if their \
+         namespace or the node's defaults set sloppy, or an r or w below a majority"
+    )]
+    CutOff,
     /// The keys with this prefix are partly restored.
     #[error(
         "a restore of the prefix {0:?} is unfinished, so its keys are unavailable; retry. If the restore has stopped, an \

@@ -88,11 +88,8 @@ pub async fn read_history(
 fn authorize(service: &KeyValueService, caller: &Caller, keys: &HistoryKeys) -> Result<(), ServiceError> {
     caller.authorize_history()?;
     match keys {
-        HistoryKeys::Key(key) => service.authenticator().authorize_key(caller, Role::Read, key)?,
-        HistoryKeys::Prefix(prefix) => {
-            caller.authorize(Role::Read, prefix)?;
-            service.authenticator().rules().restores.check_prefix(caller, prefix)?;
-        }
+        HistoryKeys::Key(key) => service.authorize_key(caller, Role::Read, key)?,
+        HistoryKeys::Prefix(prefix) => service.authorize_prefix(caller, Role::Read, prefix)?,
     }
     Ok(())
 }

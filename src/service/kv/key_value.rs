@@ -252,8 +252,8 @@ impl KeyValueService {
         let core = self.core();
         let query = request.to_query();
         let shared = query.shared_prefix();
+        self.check_available(caller, &shared)?;
         let rules = self.config.authenticator.rules();
-        rules.restores.check_prefix(caller, &shared)?;
         let nested = rules.namespaces.within(&shared).map(|prefix| self.defaults_of(prefix.as_bytes()));
         let own = self.defaults_of(&shared);
         // Within one partition key or one site, a listing must be as available as a read.

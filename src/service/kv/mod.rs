@@ -11,6 +11,7 @@
 //! the client (write-context rule).
 
 mod attributes;
+mod authorization;
 mod calls;
 mod config;
 mod error;

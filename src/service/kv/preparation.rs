@@ -185,7 +185,7 @@ impl<'a, 'c> Preparation<'a, 'c> {
 
     /// Returns the key with its partition key, and its schema. An error does not reveal the schema to others.
     fn authorize(&self, role: Role, key: Key) -> Result<(Key, KeySchema), ServiceError> {
-        self.service.authenticator().authorize_key(self.caller, role, &key)?;
+        self.service.authorize_key(self.caller, role, &key)?;
         Ok(self.service.core().consistency().resolve(key))
     }
 

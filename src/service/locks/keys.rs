@@ -37,7 +37,7 @@ impl<'a> CallerKeys<'a> {
         key: Key,
         holder: Bytes,
     ) -> Result<Lock<Self>, ServiceError> {
-        service.authenticator().authorize_key(caller, Role::Write, &key)?;
+        service.authorize_key(caller, Role::Write, &key)?;
         if service.is_eventual(&key) {
             let failure = TransactionError::NotStrong(KeyPrefix::new(key.as_bytes())).into();
             return Err(ServiceError::Failed { failure, coordinator: None, context: None });

@@ -5,8 +5,9 @@ use super::entries::{
 };
 use super::error::AccessError;
 use crate::auth::{
-    AUTHENTICATION_DISABLED, Authenticator, BearerToken, Certificate, Credential, MAX_PASSWORD_BYTES, PasswordHash,
-    StoredCredentials, Token, policy_of_removed_user, policy_of_token, policy_of_user,
+    AUTHENTICATION_DISABLED, AccessDenied, Authenticator, BearerToken, Caller, Certificate, Credential,
+    MAX_PASSWORD_BYTES, PasswordHash, StoredCredentials, Token, policy_of_removed_user, policy_of_token,
+    policy_of_user,
 };
 use crate::kv::MAX_TTL_MS;
 use crate::prefixes::Switch;
@@ -82,6 +83,15 @@ impl AccessAdmin {
     /// Creates the service, which changes policies through `control`.
     pub fn new(control: ControlHandle, authenticator: Arc<Authenticator>, clock: ClusterClock) -> AccessAdmin {
         AccessAdmin { checking: Mutex::new(()), clock, control, authenticator }
+    }
+
+    /// Checks with a majority of the nodes that `caller` still has its access, so that it may grant access to others.
+    pub async fn authorize_grant(&self, caller: &Caller) -> Result<(), AccessDenied> {
+        self.authenticator.authorize_policy_change(caller)?;
+        if self.authenticator.is_revocable(caller) && self.control.refresh_policies().await != Some(Ok(())) {
+            return Err(AccessDenied::CutOff);
+        }
+        self.authenticator.confirm(caller, self.clock.now())
     }
 
     /// Checks the limits of a namespace's settings.

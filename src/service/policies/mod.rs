@@ -4,7 +4,9 @@ mod access_admin;
 mod backups;
 mod entries;
 mod error;
+mod majority;
 
 pub use access_admin::AccessAdmin;
 pub use backups::BackupRecords;
 pub use error::AccessError;
+pub use majority::follow_majority;

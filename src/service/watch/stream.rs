@@ -159,9 +159,5 @@ fn get_options(service: &KeyValueService, prefix: &[u8]) -> Options {
 }
 
 fn authorize(service: &KeyValueService, caller: &Caller, prefixes: &WatchedPrefixes) -> Result<(), AccessDenied> {
-    for prefix in prefixes.as_slice() {
-        caller.authorize(Role::Read, prefix)?;
-        service.authenticator().rules().restores.check_prefix(caller, prefix)?;
-    }
-    Ok(())
+    prefixes.as_slice().iter().try_for_each(|prefix| service.authorize_prefix(caller, Role::Read, prefix))
 }

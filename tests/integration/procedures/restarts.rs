@@ -89,6 +89,7 @@ fn lone_restarted_node_enforces_its_saved_users_and_revocations() {
     let token = succeeds(&[&["token", "create", "--role", "read"], &root[..]].concat());
     let token = token.lines().next().unwrap();
     succeeds(&[&["token", "revoke", token.split('_').nth(1).unwrap()], &root[..]].concat());
+    succeeds(&[&["namespace", "set", "key", "--r", "1"], &root[..]].concat());
     drop(nodes);
 
     let node = cluster.serve("a", &[]);
@@ -97,7 +98,8 @@ fn lone_restarted_node_enforces_its_saved_users_and_revocations() {
     let read = || run(&[&["get", "key", "--r", "1"], &root[..]].concat());
     node.wait_for_log("serving under the saved users and tokens");
     wait_for("the node to serve", || (read() == (Some(0), "value".into())).then_some(()));
-    succeeds(&[&["cluster", "layout"], &root[..]].concat());
+    fails(&[&["get", "other", "--r", "1"], &root[..]].concat(), "majority");
+    fails(&[&["cluster", "layout"], &root[..]].concat(), "admin-token");
     fails(&["get", "key", "--r", "1", "--token", token, "--url", &url], "revoked");
     assert_eq!(node.send(Request::get(b"key").query("r", "1")).status, 401);
     let create = [&["token", "create", "--role", "admin"], &root[..]].concat();
@@ -107,6 +109,40 @@ fn lone_restarted_node_enforces_its_saved_users_and_revocations() {
     fails(&[&["cluster", "replicas", "1"], &root[..]].concat(), "admin-token");
     let _peer = cluster.serve("b", &[]);
     wait_for("the node to synchronize", || (run(&create).0 == Some(0)).then_some(()));
+}
+
+#[test]
+fn node_without_a_majority_grants_nothing_and_serves_only_weak_quorums() {
+    let cluster = three_nodes();
+    let [node, b, c] = start_and_write(&cluster);
+    let url = node.url();
+    succeeds(&["namespace", "set", "cart/", "--r", "1", "--w", "1", "--url", &url]);
+    succeeds(&["namespace", "set", "cart/paid/", "--r", "quorum", "--w", "quorum", "--url", &url]);
+    let token = succeeds(&["token", "create", "--role", "admin", "--url", &url]);
+    let token = format!("Bearer {}", token.lines().next().unwrap());
+    let own = format!("Bearer {}", fs::read_to_string(cluster.home().join("a/data/admin-token")).unwrap().trim());
+    let send_as = |token: &str, request: Request| node.send(request.header(hyper::header::AUTHORIZATION, token));
+    let status = |request| send_as(&token, request).status.as_u16();
+    let create = || Request::raw(Method::POST, "/admin/tokens").body(r#"{"grants": [{"role": "admin"}]}"#);
+    let list = |prefix| Request::raw(Method::GET, "/kv").query("prefix", prefix).query("r", "1");
+    let read = || Request::get(b"key").query("r", "1");
+
+    drop((b, c));
+    assert_eq!(status(create()), 503);
+    wait_for("the node to stop trusting its tokens", || (status(read()) == 503).then_some(()));
+    assert_eq!(status(Request::put(b"key", "forged").query("w", "1").query("r", "1")), 503);
+    assert_eq!(status(Request::raw(Method::GET, "/admin/tokens")), 503);
+    assert!(send_as(&token, Request::put(b"cart/1", "book")).status.is_success());
+    assert_eq!([status(list("cart/1")), status(list("cart/"))], [200, 503]);
+    assert_eq!(status(Request::get(b"cart/paid/1").query("r", "1")), 503);
+    assert_eq!(send_as(&own, read()).body, "value");
+    let tokens: Value =
+        serde_json::from_slice(&send_as(&own, Request::raw(Method::GET, "/admin/tokens")).body).unwrap();
+    assert_eq!(tokens["tokens"].as_array().unwrap().len(), 1);
+
+    let _peer = cluster.serve("b", &[]);
+    wait_for("the node to trust its tokens again", || (status(create()) == 201).then_some(()));
+    assert_eq!(status(read()), 200);
 }
 
 #[test]

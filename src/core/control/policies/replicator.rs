@@ -59,6 +59,8 @@ enum Deferred {
     Written(u64),
     /// Respond to the [`PolicyMessage::Replicate`] with this sender and id.
     Acknowledge(NodeId, u64),
+    /// Count the [`PolicyMessage::Acknowledge`] of this peer, after the changes that it has sent earlier are in force.
+    CountAcknowledgement { from: NodeId, id: u64, is_saved: bool },
     /// Send the whole document to a peer.
     SendDocument(NodeId),
     /// Complete the initial sync.
@@ -89,7 +91,7 @@ pub enum PolicyInput {
     Confirm {
         /// A request id chosen by the driver, unique among requests in flight.
         request: u64,
-        /// The names of the entries.
+        /// The names of the entries. Without any, this node instead gets the entries that the quorum has.
         names: Vec<String>,
         /// The nodes that must save them.
         quorum: PolicyQuorum,
@@ -287,6 +289,10 @@ impl PolicyReplicator {
                 return true;
             }
             let entries = confirmation.entries().clone();
+            // A peer that has other entries responds with them, before its acknowledgement.
+            if entries.is_empty() {
+                send(to.clone(), PolicyMessage::Digest(self.saved_hash), effects);
+            }
             send(to, PolicyMessage::Replicate { id, entries }, effects);
             true
         });
@@ -319,10 +325,11 @@ impl PolicyReplicator {
                     self.defer(Deferred::Acknowledge(from, id));
                 }
             }
-            PolicyMessage::Acknowledge { id, is_saved } => match self.confirmations.get_mut(&id) {
-                Some(confirmation) if is_saved => confirmation.on_saved(from),
-                Some(confirmation) => confirmation.on_applied(from),
-                None => {}
+            PolicyMessage::Acknowledge { id, is_saved } => match self.confirmations.get(&id) {
+                Some(confirmation) if confirmation.entries().is_empty() => {
+                    self.defer(Deferred::CountAcknowledgement { from, id, is_saved });
+                }
+                _ => self.count_acknowledgement(from, id, is_saved),
             },
             PolicyMessage::Request => self.defer(Deferred::SendDocument(from)),
             PolicyMessage::Document(theirs) => {
@@ -341,6 +348,14 @@ impl PolicyReplicator {
                     sync.on_starting_peer(now, from);
                 }
             }
+        }
+    }
+
+    fn count_acknowledgement(&mut self, from: NodeId, id: u64, is_saved: bool) {
+        match self.confirmations.get_mut(&id) {
+            Some(confirmation) if is_saved => confirmation.on_saved(from),
+            Some(confirmation) => confirmation.on_applied(from),
+            None => {}
         }
     }
 
@@ -446,6 +461,7 @@ impl PolicyReplicator {
                 Deferred::Acknowledge(peer, id) => {
                     send(vec![peer], PolicyMessage::Acknowledge { id, is_saved: self.is_on_disk }, effects);
                 }
+                Deferred::CountAcknowledgement { from, id, is_saved } => self.count_acknowledgement(from, id, is_saved),
                 Deferred::SendDocument(peer) => self.send_document(peer, effects),
                 Deferred::Synced => effects.extend(self.initial_sync.take().map(|_| PolicyEffect::Synced)),
             }

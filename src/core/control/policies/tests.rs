@@ -137,6 +137,17 @@ impl Cluster {
 }
 
 #[test]
+fn confirmation_without_names_fetches_the_entries_of_the_quorum() {
+    let mut cluster = Cluster::new(3, 0.0);
+    cluster.frozen = vec![0];
+    cluster.write(1, "token", Some("revoked"));
+    cluster.frozen.clear();
+    cluster.input(0, PolicyInput::Confirm { request: 1, names: Vec::new(), quorum: super::PolicyQuorum::Majority });
+    assert_eq!(cluster.written, [Ok(()), Ok(())]);
+    assert_eq!(cluster.values("token"), [Some("revoked"); 3]);
+}
+
+#[test]
 fn full_disk_refuses_a_local_write_but_not_a_change_from_a_peer() {
     let mut cluster = Cluster::new(2, 1.0);
     cluster.write(1, "revoked", Some("token"));
