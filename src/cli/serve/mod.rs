@@ -7,6 +7,7 @@ pub(crate) mod migrate;
 mod overrides;
 mod pid_file;
 mod setup;
+mod vacancy;
 
 use crate::process::block_on::{block_on, cannot_start};
 use crate::process::exit::usage;

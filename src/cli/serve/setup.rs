@@ -1,6 +1,7 @@
 //! Decides whether a starting node creates a cluster, joins one, or is already a member, and completes its settings.
 
 use super::addresses::{PortClaim, detect_advertised, listener_for, local_ip_toward};
+use super::vacancy::check_vacant;
 use crate::process::exit::usage;
 use anyhow::{Result, anyhow};
 use dunlin_host::data_dir::identity::check_cluster_version;
@@ -97,7 +98,8 @@ impl Setup {
         let Step::Create(founder) = std::mem::replace(&mut self.step, Step::Configured) else {
             return Err(usage("this node already belongs to a cluster; start it without --init"));
         };
-        let settings = self.create(&founder)?;
+        let settings = self.choose_addresses()?;
+        self.save(founder.create_cluster(&settings)?)?;
         eprintln!("created the cluster {} in {}", settings.cluster.id, settings.node.data_dir.display());
         Ok(())
     }
@@ -125,13 +127,19 @@ impl Setup {
                     save_peer_address(&given)?;
                 }
             }
-            Step::Create(founder) => warn_of_new_cluster(&self.create(&founder)?),
+            Step::Create(founder) => {
+                let settings = self.choose_addresses()?;
+                check_vacant(&settings).await?;
+                self.save(founder.create_cluster(&settings)?)?;
+                warn_of_new_cluster(&settings);
+            }
             Step::Join(candidate) => self.join(&candidate).await?,
         }
         self.settings()
     }
 
-    fn create(&mut self, founder: &Founder) -> Result<Settings> {
+    /// Returns the settings of a node that creates its cluster.
+    fn choose_addresses(&mut self) -> Result<Settings> {
         let node = read(&self.sources)?.node;
         // Clients connect to the default port, so another port would send them to whatever uses that one.
         listen(node.http_address).map_err(|error| {
@@ -143,9 +151,7 @@ impl Setup {
         })?;
         self.sources.defaults.push(("node.http_address", node.http_address.to_string()));
         self._ports = PortClaim::choose(&mut self.sources, &node.name, node.peer_address.ip(), &[])?;
-        let settings = self.settings()?;
-        self.save(founder.create_cluster(&settings)?)?;
-        Ok(settings)
+        self.settings()
     }
 
     async fn join(&mut self, candidate: &Candidate) -> Result<()> {

@@ -220,6 +220,31 @@ fn service_creates_its_cluster_only_on_request_and_where_its_file_says() {
 }
 
 #[test]
+fn first_node_without_its_directory_creates_no_second_cluster() {
+    let (home, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let peer = format!("127.0.0.1:{}", free_port_pair());
+    let flags = ["--node-peer-address", &peer, "--cluster-partitions", "8"];
+    let first = Node::start(serve(home.path(), &flags));
+    let ticket = operate(first.wait_ready(), &["invite"]).0;
+    let second = first_start(other.path(), &["--join", &ticket]);
+    first.wait_for_members(&["node1", "node2"]);
+    apply(&first, &[]);
+    drop(first);
+    fs::remove_dir_all(home.path().join("dunlin-data")).unwrap();
+    let assert_refused = || {
+        let mut node = Node::start(serve(home.path(), &flags));
+        assert_eq!(wait_for("the node to exit", || node.exit_status()), Some(2));
+        node.wait_for_log("has probably lost its data directory");
+    };
+    assert_refused();
+    // By now, the peer has no connection left and only dials.
+    second.wait_for_log("cannot connect to a peer");
+    assert_refused();
+    let (code, message) = status_and_last_line(serve(home.path(), &flags).arg("--init").output().unwrap());
+    assert!(code == Some(0) && message.contains("created the cluster"), "{message}");
+}
+
+#[test]
 fn changed_peer_address_is_kept_at_the_next_start() {
     let home = tempfile::tempdir().unwrap();
     first_start(home.path(), &["--cluster-partitions", "8"]).wait_ready();
