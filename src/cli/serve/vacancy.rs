@@ -15,7 +15,8 @@ const DIAL_INTERVAL: Duration = HANDSHAKE_TIMEOUT.saturating_add(MAX_BACKOFF);
 /// Fails if a packet arrives at the peer address. This node has then lost its data directory, and a new cluster would
 /// answer the clients of the old one. Without the directory, it has no certificate with which to check the sender.
 pub(super) async fn check_vacant(settings: &Settings) -> Result<()> {
-    let (directory, address) = (settings.node.data_dir.display(), settings.node.peer_address);
+    let directory = settings.node.data_dir.display();
+    let address = settings.node.peer_address;
     let socket =
         UdpSocket::bind(address).await.map_err(|error| ServeError::cannot_listen("peer_address", address, &error))?;
     tracing::info!("{directory} is empty; checking for {DIAL_INTERVAL:?} that no cluster expects a node at {address}");

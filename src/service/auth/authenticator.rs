@@ -104,8 +104,12 @@ impl Authenticator {
         self.uses_saved_rules.store(true, Ordering::Release);
     }
 
-    pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
-        self.is_cut_off.store(is_cut_off, Ordering::Release);
+    pub(crate) fn mark_cut_off(&self) {
+        self.is_cut_off.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn mark_reconnected(&self) {
+        self.is_cut_off.store(false, Ordering::Release);
     }
 
     /// Fails if this node is cut off from the majority, and so cannot know whether `caller` still has its access.

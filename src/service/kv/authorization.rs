@@ -4,31 +4,43 @@ use super::key_value::KeyValueService;
 use crate::auth::{AccessDenied, Caller};
 use dunlin_api::{Consistency, Role};
 use dunlin_core::replication::Sloppiness;
-use dunlin_model::base::Key;
+use dunlin_model::base::{Key, KeyPrefix};
 
-impl KeyValueService {
-    /// Like [`Caller::authorize_key`], but also fails while the key is unavailable to `caller`.
-    pub(crate) fn authorize_key(&self, caller: &Caller, role: Role, key: &Key) -> Result<(), AccessDenied> {
-        caller.authorize_key(role, key)?;
-        self.authenticator().rules().restores.check_key(caller, key.as_bytes())?;
-        match self.authenticator().check_majority(caller) {
+/// The access of one caller to the keys.
+pub(crate) struct KeyAccess<'a> {
+    service: &'a KeyValueService,
+    caller: &'a Caller,
+}
+
+impl<'a> KeyAccess<'a> {
+    pub(crate) fn new(service: &'a KeyValueService, caller: &'a Caller) -> Self {
+        KeyAccess { service, caller }
+    }
+
+    /// Like [`Caller::authorize_key`], but also fails while the key is unavailable to the caller.
+    pub(crate) fn authorize_key(&self, role: Role, key: &Key) -> Result<(), AccessDenied> {
+        self.caller.authorize_key(role, key)?;
+        let authenticator = self.service.authenticator();
+        authenticator.rules().restores.check_key(self.caller, key.as_bytes())?;
+        match authenticator.check_majority(self.caller) {
             Err(_) if self.has_weak_quorums(key.as_bytes()) => Ok(()),
             result => result,
         }
     }
 
-    /// Like [`Caller::authorize`], but also fails while any key with `prefix` is unavailable to `caller`.
-    pub(crate) fn authorize_prefix(&self, caller: &Caller, role: Role, prefix: &[u8]) -> Result<(), AccessDenied> {
-        caller.authorize(role, prefix)?;
-        self.check_available(caller, prefix)
+    /// Like [`Caller::authorize`], but also fails while any key with `prefix` is unavailable to the caller.
+    pub(crate) fn authorize_prefix(&self, role: Role, prefix: &[u8]) -> Result<(), AccessDenied> {
+        self.caller.authorize(role, prefix)?;
+        self.check_available(prefix)
     }
 
-    /// Fails while any key with `prefix` is unavailable to `caller`.
-    pub(super) fn check_available(&self, caller: &Caller, prefix: &[u8]) -> Result<(), AccessDenied> {
-        let rules = self.authenticator().rules();
-        rules.restores.check_prefix(caller, prefix)?;
-        let mut prefixes = rules.namespaces.within(prefix).map(|nested| nested.as_bytes()).chain([prefix]);
-        match self.authenticator().check_majority(caller) {
+    /// Fails while any key with `prefix` is unavailable to the caller.
+    pub(super) fn check_available(&self, prefix: &[u8]) -> Result<(), AccessDenied> {
+        let authenticator = self.service.authenticator();
+        let rules = authenticator.rules();
+        rules.restores.check_prefix(self.caller, prefix)?;
+        let mut prefixes = rules.namespaces.within(prefix).map(KeyPrefix::as_bytes).chain([prefix]);
+        match authenticator.check_majority(self.caller) {
             Err(_) if prefixes.all(|prefix| self.has_weak_quorums(prefix)) => Ok(()),
             result => result,
         }
@@ -37,9 +49,10 @@ impl KeyValueService {
     /// Returns whether an admin has chosen to serve the keys with `prefix` without a majority. The options of a request
     /// do not count, because the holder of a revoked credential chooses them.
     fn has_weak_quorums(&self, prefix: &[u8]) -> bool {
-        let (defaults, replicas) = (self.defaults_of(prefix), self.core().status().replicas);
+        let defaults = self.service.defaults_of(prefix);
+        let replicas = self.service.core().status().replicas;
         let is_partial = [defaults.r, defaults.w].iter().any(|quorum| quorum.at_least_majority(replicas) != *quorum);
-        let is_eventual = self.core().consistency().of(prefix) == Consistency::Eventual;
+        let is_eventual = self.service.core().consistency().of(prefix) == Consistency::Eventual;
         is_eventual && (is_partial || defaults.sloppiness == Sloppiness::Sloppy)
     }
 }

@@ -1,5 +1,6 @@
 //! Reads the history of a namespace, and waits for its next change.
 
+use super::authorization::KeyAccess;
 use super::error::{ServiceError, unexpected};
 use super::key_value::KeyValueService;
 use crate::auth::Caller;
@@ -88,8 +89,8 @@ pub async fn read_history(
 fn authorize(service: &KeyValueService, caller: &Caller, keys: &HistoryKeys) -> Result<(), ServiceError> {
     caller.authorize_history()?;
     match keys {
-        HistoryKeys::Key(key) => service.authorize_key(caller, Role::Read, key)?,
-        HistoryKeys::Prefix(prefix) => service.authorize_prefix(caller, Role::Read, prefix)?,
+        HistoryKeys::Key(key) => KeyAccess::new(service, caller).authorize_key(Role::Read, key)?,
+        HistoryKeys::Prefix(prefix) => KeyAccess::new(service, caller).authorize_prefix(Role::Read, prefix)?,
     }
     Ok(())
 }

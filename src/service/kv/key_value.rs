@@ -1,6 +1,7 @@
 //! The service that all front ends call.
 
 use super::attributes::ValueAttributes;
+use super::authorization::KeyAccess;
 use super::config::ServiceConfig;
 use super::error::ServiceError;
 use super::execution::Execution;
@@ -252,7 +253,7 @@ impl KeyValueService {
         let core = self.core();
         let query = request.to_query();
         let shared = query.shared_prefix();
-        self.check_available(caller, &shared)?;
+        KeyAccess::new(self, caller).check_available(&shared)?;
         let rules = self.config.authenticator.rules();
         let nested = rules.namespaces.within(&shared).map(|prefix| self.defaults_of(prefix.as_bytes()));
         let own = self.defaults_of(&shared);

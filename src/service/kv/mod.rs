@@ -37,6 +37,7 @@ pub use attributes::{
     MAX_STORED_HEADER_BYTES, MAX_TTL_MS, StoredHeaders, Ttl, ValueAttributes, stored_header, stored_headers,
     user_metadata,
 };
+pub(crate) use authorization::KeyAccess;
 pub use config::ServiceConfig;
 pub use dunlin_core::listing::{ListDetail, ListItem, ListPage, ListedValues};
 pub use dunlin_core::replication::{KeyView, Sibling};

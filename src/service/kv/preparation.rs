@@ -1,6 +1,7 @@
 //! Admits and authorizes an operation, applies its namespace, and converts it for the core.
 
 use super::attributes::{Ttl, ValueAttributes};
+use super::authorization::KeyAccess;
 use super::calls::Work;
 use super::error::{ServiceError, failed};
 use super::idempotency::{check_idempotent, record_of};
@@ -185,7 +186,7 @@ impl<'a, 'c> Preparation<'a, 'c> {
 
     /// Returns the key with its partition key, and its schema. An error does not reveal the schema to others.
     fn authorize(&self, role: Role, key: Key) -> Result<(Key, KeySchema), ServiceError> {
-        self.service.authorize_key(self.caller, role, &key)?;
+        KeyAccess::new(self.service, self.caller).authorize_key(role, &key)?;
         Ok(self.service.core().consistency().resolve(key))
     }
 

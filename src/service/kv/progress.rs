@@ -19,7 +19,6 @@ use std::future::{poll_fn, ready};
 use std::task::{Context, Poll, ready};
 
 /// An operation that has started.
-#[expect(clippy::large_enum_variant, reason = "nearly all operations are `Submitted`, and must not allocate")]
 pub(super) enum Progress<'a, 'c> {
     /// The core has the operation, and its outcome is all that the reply needs.
     Submitted(PendingOutcome<'a>, ReplyBuilder<'a>),

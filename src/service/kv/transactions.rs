@@ -1,5 +1,6 @@
 //! Interactive transactions. Their gets and writes are ordinary operations that name the transaction.
 
+use super::authorization::KeyAccess;
 use super::calls::Calls;
 use super::error::{ServiceError, failed, unexpected};
 use super::key_value::KeyValueService;
@@ -72,14 +73,14 @@ impl<'a> Transactions<'a> {
         exclusive: Option<(KeyPrefix, OtherWriters)>,
         prefetch: BTreeSet<Key>,
     ) -> Result<TransactionId, ServiceError> {
-        prefetch.iter().try_for_each(|key| self.service.authorize_key(self.caller, Role::Read, key))?;
+        prefetch.iter().try_for_each(|key| KeyAccess::new(self.service, self.caller).authorize_key(Role::Read, key))?;
         let mut timeout_ms = self.timeout_ms();
         if let Some((prefix, writers)) = &exclusive {
             // Paused writes keep their quota charges, and so delay all other visitors of the namespace.
             if self.caller.is_scoped() && matches!(writers, OtherWriters::Wait) {
                 self.caller.authorize(Role::Admin, prefix.as_bytes())?;
             }
-            self.service.authorize_prefix(self.caller, Role::Write, prefix.as_bytes())?;
+            KeyAccess::new(self.service, self.caller).authorize_prefix(Role::Write, prefix.as_bytes())?;
             let allowed_ms = self.timeout_ms.unwrap_or(timeout_ms.max(EXCLUSIVE_TIMEOUT_MS));
             let core = self.service.core();
             let switched = core.consistency().await_switch(&[prefix.as_bytes()], allowed_ms).await;

@@ -2,8 +2,8 @@
 
 use crate::auth::Caller;
 use crate::kv::{
-    self, Charging, GetRequest, KeyValueService, Operation, Preconditions, ReadResponse, RequestOptions, ServiceError,
-    TransactionRequest, ValueAttributes, WriteRequest,
+    self, Charging, GetRequest, KeyAccess, KeyValueService, Operation, Preconditions, ReadResponse, RequestOptions,
+    ServiceError, TransactionRequest, ValueAttributes, WriteRequest,
 };
 use crate::usage::QuotaError;
 use base64::Engine;
@@ -37,7 +37,7 @@ impl<'a> CallerKeys<'a> {
         key: Key,
         holder: Bytes,
     ) -> Result<Lock<Self>, ServiceError> {
-        service.authorize_key(caller, Role::Write, &key)?;
+        KeyAccess::new(service, caller).authorize_key(Role::Write, &key)?;
         if service.is_eventual(&key) {
             let failure = TransactionError::NotStrong(KeyPrefix::new(key.as_bytes())).into();
             return Err(ServiceError::Failed { failure, coordinator: None, context: None });

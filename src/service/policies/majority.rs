@@ -25,13 +25,13 @@ pub async fn follow_majority(
             regained?;
             continue;
         }
-        authenticator.set_cut_off(true);
+        authenticator.mark_cut_off();
         wait_for(&mut cluster, has_majority).await?;
         // Peers with full disks send their policies too, although they cannot confirm that they have saved them.
         if let Err(error) = control.refresh_policies().await? {
             tracing::debug!(%error, "too few nodes have confirmed their policies");
         }
-        authenticator.set_cut_off(false);
+        authenticator.mark_reconnected();
     }
 }
 

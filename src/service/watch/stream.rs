@@ -4,7 +4,7 @@ use super::reservation::{MAX_PREFIX_BYTES, Reservation};
 use crate::auth::{AccessDenied, Caller};
 use crate::client::LocalClient;
 use crate::kv::RequestOptions;
-use crate::kv::{KeyValueService, ListDetail, ListItem, ListRequest, Listing, ServiceError};
+use crate::kv::{KeyAccess, KeyValueService, ListDetail, ListItem, ListRequest, Listing, ServiceError};
 use dunlin_api::Role;
 use dunlin_core::node::{Watch, WatchEvent, WatchStart};
 use dunlin_core::replication::{Failure, Options, WatchedPrefixes};
@@ -159,5 +159,8 @@ fn get_options(service: &KeyValueService, prefix: &[u8]) -> Options {
 }
 
 fn authorize(service: &KeyValueService, caller: &Caller, prefixes: &WatchedPrefixes) -> Result<(), AccessDenied> {
-    prefixes.as_slice().iter().try_for_each(|prefix| service.authorize_prefix(caller, Role::Read, prefix))
+    prefixes
+        .as_slice()
+        .iter()
+        .try_for_each(|prefix| KeyAccess::new(service, caller).authorize_prefix(Role::Read, prefix))
 }
