@@ -156,6 +156,10 @@ def test_increment_and_touch(db: Client, key: str) -> None:
     assert db.get(key).text == "3"
 
 
+def listed_lock(db: Client, key: str):
+    return next(entry for entry in db.entries(key) if entry.key == key)
+
+
 def count_waiters(db: Client, key: str) -> int:
     queues = [entry for entry in db.entries(key[:967]) if entry.key.endswith("#dunlin-queue")]
     return sum(len(json.loads(queue.text)) for queue in queues)
@@ -182,9 +186,9 @@ def test_waiters_are_served_in_order_and_do_not_block_renewals(cluster: Cluster,
                 for number in range(5):
                     tasks.append(asyncio.create_task(wait(db, number)))
                     await asyncio.to_thread(wait_until, lambda: count_waiters(other, key) == len(tasks))
-                expiry = other.head(key).expires_at
-                await asyncio.to_thread(wait_until, lambda: other.head(key).expires_at != expiry)
-                assert (await db.get(key)).revision == lock.revision
+                expiry = listed_lock(other, key).expires_at
+                await asyncio.to_thread(wait_until, lambda: listed_lock(other, key).expires_at != expiry)
+                assert listed_lock(other, key).revision == lock.revision
             await asyncio.gather(wait(db, 5), *tasks)
 
     asyncio.run(run())
@@ -358,7 +362,7 @@ def test_client_of_a_transaction_belongs_to_it_in_other_threads(db: Client, key:
             pool.submit(tx.transact, lambda: tx.put(key, "nested")).result()
             assert not pool.submit(db.get, key).result()
             with tx.lock(key + "/lock", ttl=60):
-                assert pool.submit(db.get, key + "/lock").result()
+                assert pool.submit(listed_lock, db, key + "/lock").result()
             raise KeyError
         with pytest.raises(errors.TransactionNotFound):
             tx.put(key, "late")
@@ -388,7 +392,9 @@ def test_synchronous_lock_and_transaction_refuse_a_coroutine_function(db: Client
     for protect in protectors:
         with pytest.raises(TypeError, match="the function"):
             protect(view)
-    assert db.lock(key, ttl=60)(db.get)(key)
+    assert db.lock(key, ttl=60)(listed_lock)(db, key)
+    with pytest.raises(errors.WrongType, match="is a held lock"):
+        db.lock(key, ttl=60)(db.get)(key)
 
 
 def test_write_after_the_rollback_of_its_block_is_refused(db: Client, key: str) -> None:
@@ -483,6 +489,6 @@ def test_cancel_scope_ends_a_lock_and_a_transaction(cluster: Cluster, key: str) 
 @pytest.mark.parametrize("wait", [0, None])
 def test_lock_refuses_a_key_with_data(db: Client, key: str, wait: int | None) -> None:
     db.put(key, "data")
-    with pytest.raises(errors.LockHeld, match="separate key"), db.lock(key, ttl=0.5, wait=wait):
+    with pytest.raises(errors.WrongType, match="separate key"), db.lock(key, ttl=0.5, wait=wait):
         pass
     assert [entry.text for entry in db.entries(key)] == ["data"]

@@ -28,7 +28,7 @@ const MAX_PAUSE_MS = 2 ** 31 - 1;
 export interface LockOptions extends Abortable {
   /** For how many milliseconds the lock outlives this process. The default is 10,000. */
   ttl?: number;
-  /** How many milliseconds to wait. The default is no limit, or `ttl` if the key has a value that never expires. */
+  /** How many milliseconds to wait. The default is no limit, or `ttl` if the key has a lock that never expires. */
   wait?: number;
 }
 

@@ -17,6 +17,9 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
+/// False in the line of an eventual key whose value has the content type of locks.
+const LOCK_FIELD: &str = "lock";
+
 /// Fields that describe one value, and would have no effect next to `siblings` or `part`.
 const VALUE_FIELDS: [&str; 6] = ["value_b64", "content_type", "metadata", "headers", "ttl", "expires_at"];
 
@@ -137,7 +140,8 @@ impl Line {
             serde_json::from_value(siblings).map_err(|error| anyhow!("invalid siblings field: {error}"))?;
         let mut siblings: Vec<_> = siblings.into_iter().map(EncodedSibling::decode).collect::<Result<_, _>>()?;
         // The commands of release 0.3.0 do not omit locks.
-        if matches!(siblings.as_slice(), [Sibling { content_type, .. }] if content_type == LOCK_TYPE) {
+        let has_lock_type = matches!(siblings.as_slice(), [Sibling { content_type, .. }] if content_type == LOCK_TYPE);
+        if has_lock_type && line.get(LOCK_FIELD) != Some(&Value::Bool(false)) {
             siblings.clear();
         }
         Ok(Line::Entry(Entry { key, siblings }))
@@ -202,7 +206,7 @@ pub(super) fn parse_json(line: &[u8]) -> Result<Value> {
 
 /// Returns whether the key is a lock. A copy of it could only block clients, or give the lock a second holder.
 pub(crate) fn is_lock(item: &Item) -> bool {
-    item.content_type == LOCK_TYPE && item.siblings == 1
+    item.content_type == LOCK_TYPE && item.revision.is_some()
 }
 
 /// Returns the versions of a listing item that an export contains. The value of the item itself has an empty id.
@@ -262,7 +266,11 @@ pub(super) fn show_text(line: &mut Value) {
 
 /// Returns the line of a listing item with its encoded `siblings`.
 pub(super) fn key_line(item: &Item, siblings: Vec<Value>) -> Value {
-    line_with(item, "siblings", siblings.into())
+    let mut line = line_with(item, "siblings", siblings.into());
+    if let Some(fields) = line.as_object_mut().filter(|_| item.content_type == LOCK_TYPE && !is_lock(item)) {
+        fields.insert(LOCK_FIELD.into(), false.into());
+    }
+    line
 }
 
 /// Returns the line of a listing item, and whether an export needs no part lines besides it.

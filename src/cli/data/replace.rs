@@ -125,9 +125,7 @@ impl KeyWriter<'_> {
             if response.status != StatusCode::PRECONDITION_FAILED {
                 return succeeded(&response);
             }
-            if has_one_value(&response)
-                && self.send(|| Request::head(self.key)).await?.header("content-type") == Some(LOCK_TYPE)
-            {
+            if has_one_value(&response) && is_lock(&self.send(|| Request::head(self.key)).await?) {
                 return Err(ReplaceError::Key("it is a held lock, which would get a second holder".into()));
             }
         }
@@ -164,6 +162,12 @@ impl KeyWriter<'_> {
         self.has_repeated.fetch_or(attempts > 1, Ordering::Relaxed);
         response.map_err(|error| ReplaceError::Cluster(error.to_string()))
     }
+}
+
+/// Returns whether the response to a HEAD of a strong key shows a lock. A conflict of siblings would have a context, and
+/// nodes of release 0.4.0 return a lock as a value.
+fn is_lock(head: &Response) -> bool {
+    (head.status == StatusCode::CONFLICT && head.context().is_none()) || head.header("content-type") == Some(LOCK_TYPE)
 }
 
 /// Returns whether the key of a read cannot have siblings.

@@ -31,7 +31,7 @@ const MAX_TTL: Duration = Duration::from_secs(24 * 3600);
 /// Run a command while holding a lock
 ///
 /// Waits until KEY, which must be in a strong namespace, has no value. Then holds and renews it until the command exits.
-/// Waiters get the lock in the order of their arrival. The wait for a value that never expires fails after the TTL.
+/// Waiters get the lock in the order of their arrival. A key that has data cannot be locked.
 ///
 /// When the command exits, the lock is lost or this process is killed, all remaining processes of the command get SIGTERM,
 /// and SIGKILL after a tenth of the TTL.

@@ -26,8 +26,8 @@ impl Lock {
     /// Clients get the lock in the order of their arrival. If the future is dropped, its position in the queue expires
     /// within 5 s, and a lock that was just taken expires too.
     ///
-    /// Fails with the code `not_strong` for an eventual key, and if a request does not succeed within the retry time.
-    /// Fails with `parameter_invalid` if it has waited for `ttl`, and the key has a value that never expires.
+    /// Fails with the code `not_strong` for an eventual key, `wrong_type` for one with data, and if a request does not succeed within the retry time.
+    /// Fails with `parameter_invalid` if it has waited for `ttl`, and the key has a lock that never expires.
     pub async fn acquire(cluster: &Cluster, key: &[u8], ttl: Duration) -> Result<Lock, RequestError> {
         Self::acquire_until(cluster, key, ttl, std::future::pending()).await
     }
@@ -62,7 +62,7 @@ impl Lock {
         self.lease.revision
     }
 
-    /// Completes once the key was deleted or overwritten, or could not be renewed. In the last case, no other client can
+    /// Completes once the key was deleted, or could not be renewed. In the last case, no other client can
     /// acquire the lock for another [`Lock::grace_period`].
     pub async fn lost(&self) {
         let mut deadline = self.deadline();

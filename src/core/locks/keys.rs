@@ -66,8 +66,11 @@ pub enum LockError<E> {
     #[error("another client holds the lock, or is ahead in its queue")]
     Held,
     /// The wait has ended, and a longer one is unlikely to help.
-    #[error("the key has a value that never expires; use a separate key for the lock")]
+    #[error("the key has a lock that never expires; delete it if its holder is gone")]
     Permanent,
+    /// The key has a value that is not a lock.
+    #[error("the key has data, so it cannot be locked; use a separate key for the lock")]
+    Data,
     /// A renewal has found another holder or none.
     #[error("the lock has expired or was deleted, so another client may hold it")]
     Lost,

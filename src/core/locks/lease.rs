@@ -44,8 +44,9 @@ pub(super) enum Found {
     Own(Grant),
     Nothing,
     OtherHolder,
-    /// A value that never expires, which is probably data.
+    /// A lock that never expires.
     Permanent,
+    Data,
 }
 
 impl<K: LockKeys> Lease<K> {
@@ -66,10 +67,9 @@ impl<K: LockKeys> Lease<K> {
     pub(super) async fn resume(&self, stored: Option<Stored>, ttl_ms: u64) -> Result<Found, K::Error> {
         Ok(match stored {
             None => Found::Nothing,
+            Some(stored) if !stored.is_lock => Found::Data,
             Some(stored) if stored.expires_at.is_none() => Found::Permanent,
-            Some(stored) if stored.is_lock && stored.value == self.holder => {
-                self.renew(ttl_ms).await?.map_or(Found::Nothing, Found::Own)
-            }
+            Some(stored) if stored.value == self.holder => self.renew(ttl_ms).await?.map_or(Found::Nothing, Found::Own),
             Some(_) => Found::OtherHolder,
         })
     }

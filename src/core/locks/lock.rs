@@ -87,6 +87,7 @@ impl<K: LockKeys> Lock<K> {
             let is_free = matches!(found, Ok(Found::Nothing));
             match found {
                 Ok(Found::Own(lease)) => return Ok(lease),
+                Ok(Found::Data) => return Err(LockError::Data),
                 Ok(_) => {}
                 Err(error)
                     if matches!(K::failure_of(&error), Some(Failure::Transaction(TransactionError::Locked(_)))) =>

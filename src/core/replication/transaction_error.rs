@@ -90,6 +90,13 @@ pub enum TransactionError {
          was turned off, restored or recovered; copy the keys again, and continue from a new cursor"
     )]
     HistoryGone,
+    /// The request reads or changes a lock as if it were data. Sent to peers from cluster version 6 on.
+    #[error(
+        "\"{}\" is a held lock, which cannot be read or changed as a value; use a separate key for the data. A listing shows \
+         the holder, and deleting the key ends the lock",
+        shortened_key(.0.as_bytes())
+    )]
+    IsLock(KeyPrefix),
 }
 
 impl TransactionError {

@@ -45,7 +45,7 @@ const fn endpoint(operation: &'static str, role: Role, scope: Scope, parameters:
 
 pub(crate) fn routes() -> Vec<Route> {
     let common = [KEY_ERRORS, &[Code::ParameterInvalid, Code::TooFewReplicas, Code::OutcomeUnknown]].concat();
-    let read = &[Code::NotFound, Code::ValueIncomplete];
+    let read = &[Code::NotFound, Code::ValueIncomplete, Code::WrongType];
     let write = &[
         Code::PreconditionRequired,
         Code::DiskFull,

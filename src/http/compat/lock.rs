@@ -12,7 +12,7 @@ use crate::routing::ApiRequest;
 use dunlin_api::{Code, CompatResponse, Consistency};
 use dunlin_model::base::Key;
 use dunlin_service::kv::{
-    GetRequest, Operation, Preconditions, RequestOptions, ServiceError, ValueAttributes, Write, WriteRequest,
+    GetRequest, Operation, Preconditions, Purpose, RequestOptions, ServiceError, ValueAttributes, Write, WriteRequest,
 };
 use hyper::StatusCode;
 use serde::Deserialize;
@@ -69,7 +69,7 @@ pub(super) async fn compat_unlock(request: ApiRequest) -> Result<Response, Probl
 async fn change(request: &ApiRequest, action: Action) -> Result<Response, Problem> {
     let service = &request.state.service;
     let caller = &request.caller;
-    let options = RequestOptions::default();
+    let options = RequestOptions { purpose: Purpose::Lock, ..RequestOptions::default() };
     let key = strong_key(request)?;
     let body = request.read_body(MAX_HOLDER_BYTES).await?;
     let LockHolder { id } = serde_json::from_slice(&body.value)

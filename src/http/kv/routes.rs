@@ -21,8 +21,14 @@ const TRANSACTION_ERRORS: &[Code] = &[
     Code::TransactionTooLarge,
     Code::TooManyRequests,
 ];
-const READ_ERRORS: &[Code] =
-    &[Code::NotFound, Code::NotAcceptable, Code::Siblings, Code::RangeNotSatisfiable, Code::ValueIncomplete];
+const READ_ERRORS: &[Code] = &[
+    Code::NotFound,
+    Code::NotAcceptable,
+    Code::Siblings,
+    Code::RangeNotSatisfiable,
+    Code::ValueIncomplete,
+    Code::WrongType,
+];
 const PATCH_ERRORS: &[Code] = &[Code::MediaTypeUnsupported, Code::NotFound, Code::PatchFailed, Code::TestFailed];
 const STEP_ERRORS: &[Code] = &[
     Code::TooFewReplicas,
@@ -141,7 +147,7 @@ pub(crate) fn lock_routes() -> Vec<Route> {
     let common = [KEY_ERRORS, BODY_ERRORS, QUORUM_ERRORS, &[Code::NotStrong]].concat();
     vec![
         Route::new(ACQUIRE_LOCK, routes!(locks::acquire_lock))
-            .errors(&[&common, &[Code::LockHeld, Code::DiskFull, Code::QuotaExceeded]]),
+            .errors(&[&common, &[Code::LockHeld, Code::WrongType, Code::DiskFull, Code::QuotaExceeded]]),
         Route::new(LOCK, routes!(locks::renew_lock))
             .errors(&[&common, &[Code::LockLost, Code::Locked, Code::DiskFull]]),
         Route::new(LOCK, routes!(locks::release_lock)).errors(&[&common, &[Code::Locked]]),
@@ -184,7 +190,7 @@ pub(crate) fn transaction_routes() -> Vec<Route> {
             .errors(&[STEP_ERRORS, QUORUM_ERRORS])
             .headers(&[EXPLAIN]),
         Route::new(COMMIT, routes!(transactions::commit))
-            .errors(&[STEP_ERRORS, QUORUM_ERRORS, refusals])
+            .errors(&[STEP_ERRORS, QUORUM_ERRORS, refusals, &[Code::WrongType]])
             .headers(&[EXPLAIN]),
         Route::new(TRANSACTIONS, routes!(transactions::abort_transaction)).errors(&[STEP_ERRORS]),
     ]

@@ -219,6 +219,9 @@ impl From<ServiceError> for Problem {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some(name.into()))
             }
             ServiceError::WriteOfCounter | ServiceError::FieldOfCounter => Problem::new(Code::WrongType, detail).not_applied().not_retryable(),
+            ServiceError::ReservedContentType => {
+                Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("content-type".into()))
+            }
             ServiceError::TooManyUploads => Problem::transient(Code::TooManyRequests, detail).limit(MAX_OPEN_UPLOADS),
             ServiceError::CounterInTransaction => Problem::new(Code::NotStrong, detail).not_applied().not_retryable(),
             ServiceError::InvalidReset(_) => {
@@ -361,6 +364,7 @@ impl From<TransactionError> for Problem {
                 )
             }
             TransactionError::HistoryGone => Problem::new(Code::HistoryGone, detail),
+            TransactionError::IsLock(_) => Problem::new(Code::WrongType, detail),
             TransactionError::Siblings(_) => Problem::new(Code::Siblings, detail),
             TransactionError::Patch(_, error) => Problem::from(*error).with(|details| details.detail = detail),
             TransactionError::IdempotencyKeyReused => {

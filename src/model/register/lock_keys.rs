@@ -3,11 +3,16 @@
 use crate::base::Key;
 use crate::causal::{Content, WriteMode};
 
-/// The content type of a lock and of its queue. Backups omit such values, and a restore does not change them.
+/// The content type of a lock and of its queue. Clients cannot give it to a strong key.
 pub const LOCK_TYPE: &str = "application/vnd.dunlin.lock";
 
 /// The key of a lock's queue is the key of the lock with this suffix.
 pub const LOCK_QUEUE_SUFFIX: &[u8] = b"#dunlin-queue";
+
+/// Returns whether `content`, which the strong `key` has, is a lock.
+pub fn is_lock(key: &Key, content: &Content) -> bool {
+    content.content_type == LOCK_TYPE && !is_lock_queue(key, content)
+}
 
 /// Returns whether `content` is the queue of a lock.
 pub fn is_lock_queue(key: &Key, content: &Content) -> bool {

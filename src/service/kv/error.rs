@@ -38,6 +38,9 @@ pub enum ServiceError {
         "the key is a counter; change it with the operation increment in POST /batch or with `dunlin increment`, or delete it. PUT with ?reset=true replaces its sum and its expiry"
     )]
     WriteOfCounter,
+    /// A client's value for a strong key has the content type of locks.
+    #[error("the content type application/vnd.dunlin.lock is reserved for locks; take one with POST /locks/acquire")]
+    ReservedContentType,
     /// A transaction uses a counter.
     #[error(
         "a counter is not strong, so it cannot be part of a transaction; use POST /batch, or increment a strong key"

@@ -50,8 +50,8 @@ pub use listing::{Listing, Plan};
 pub use preconditions::{EntityTags, Preconditions};
 pub use prepared_put::PreparedPut;
 pub use request::{
-    Charging, GetRequest, KeyOrigin, ListRequest, Operation, RequestOptions, Selection, TransactionRequest, Write,
-    WriteRequest,
+    Charging, GetRequest, KeyOrigin, ListRequest, Operation, Purpose, RequestOptions, Selection, TransactionRequest,
+    Write, WriteRequest,
 };
 pub use response::{Acks, ConditionMode, ReadResponse, ReadStatus, Reply, Response, WriteResponse};
 pub use transactions::{TransactionStep, Transactions, abort_revoked_transactions};

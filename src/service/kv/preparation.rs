@@ -56,6 +56,7 @@ impl<'a, 'c> Preparation<'a, 'c> {
         let conditions = preconditions.verify_with(service.secrets(), &key)?;
         let (consistency, session) = self.consistency(schema, &options)?;
         let namespace = service.settings_of(key.as_bytes());
+        let purpose = options.purpose;
         let options = options.for_read(service.defaults().with_namespace(&namespace));
         let expected = Expected::Read {
             key: key.clone(),
@@ -63,6 +64,7 @@ impl<'a, 'c> Preparation<'a, 'c> {
             conditions,
             conflicts: namespace.conflicts,
             is_counter: schema.is_counter,
+            purpose,
         };
         let request = KeyRequest { session, ..Command { key, operation: replication::Operation::Get, options }.into() };
         Ok((Box::new(request), ReplyBuilder::new(service, expected, consistency, None)))
@@ -107,6 +109,9 @@ impl<'a, 'c> Preparation<'a, 'c> {
         } else {
             self.operation(write, conditions, namespace.default_ttl_ms())?
         };
+        if let replication::Operation::Write { content: Some(content), .. } = &operation {
+            options.purpose.check_content(consistency, content)?;
+        }
         let options = options.for_caller(self.caller, service.config().defaults);
         let options = options.for_write(service.defaults(), &namespace);
         let has_history = namespace.history_ms.is_some() && consistency == Consistency::Strong && session.is_none();
@@ -142,6 +147,11 @@ impl<'a, 'c> Preparation<'a, 'c> {
         transaction.then = then.into_iter().map(|operation| self.in_branch(operation)).collect::<Result<_, _>>()?;
         transaction.otherwise =
             otherwise.into_iter().map(|operation| self.in_branch(operation)).collect::<Result<_, _>>()?;
+        for (_, operation) in transaction.operations() {
+            if let KeyOperation::Put(content) = operation {
+                options.purpose.check_content(Consistency::Strong, content)?;
+            }
+        }
         let written = transaction.written_keys();
         let has_writes = !written.is_empty();
         if written.into_iter().any(|key| service.has_history(key)) {
@@ -151,8 +161,11 @@ impl<'a, 'c> Preparation<'a, 'c> {
             transaction.idempotency = record_of(service, self.caller, key, &Vec::from_iter(transaction.client_keys()));
         }
         let keys_of = |branch: &[(Key, KeyOperation)]| branch.iter().map(|(key, _)| key.clone()).collect();
-        let expected =
-            Expected::Transaction { then: keys_of(&transaction.then), otherwise: keys_of(&transaction.otherwise) };
+        let expected = Expected::Transaction {
+            then: keys_of(&transaction.then),
+            otherwise: keys_of(&transaction.otherwise),
+            purpose: options.purpose,
+        };
         let defaults = service.config().defaults;
         let options = options.for_caller(self.caller, defaults).or(defaults);
         let work = Work::Transaction {

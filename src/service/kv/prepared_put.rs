@@ -77,6 +77,7 @@ impl<'a> PreparedPut<'a> {
         let admission = self.service.core().admit();
         let preparation = Preparation::new(self.service, &self.caller, None);
         let (mut request, mut builder) = preparation.write(self.request.clone(), empty_put())?;
+        self.request.options.purpose.check_content(builder.consistency(), &content)?;
         if let replication::Operation::Write { content: empty, .. } = &mut request.operation {
             *empty = Some(content);
         }

@@ -3,16 +3,17 @@
 use super::error::{ServiceError, failed, unexpected};
 use super::key_value::KeyValueService;
 use super::preconditions::{VerifiedPreconditions, WriteKind};
-use super::request::Selection;
+use super::request::{Purpose, Selection};
 use super::response::{Acks, ConditionMode, ReadResponse, ReadStatus, Reply, Response, WriteResponse};
 use super::spans::CallSpans;
 use dunlin_api::Consistency;
 use dunlin_core::replication::{
-    Command, Explain, Failure, KeyView, Operation, Options, Outcome, ReadResult, StrongOutcome,
+    Command, Explain, Failure, KeyView, Operation, Options, Outcome, ReadResult, StrongOutcome, TransactionError,
 };
-use dunlin_model::base::{Key, WallTime};
+use dunlin_model::base::{Key, KeyPrefix, WallTime};
 use dunlin_model::causal::{DotSet, Token};
 use dunlin_model::policy::{Conflicts, Namespace};
+use dunlin_model::register::is_lock;
 use dunlin_runtime::cluster::admissions::Admission;
 
 /// What the reply to an operation needs besides the outcome.
@@ -35,6 +36,7 @@ pub(super) enum Expected {
         conditions: Option<Box<VerifiedPreconditions>>,
         conflicts: Option<Conflicts>,
         is_counter: bool,
+        purpose: Purpose,
     },
     Write {
         key: Key,
@@ -45,7 +47,7 @@ pub(super) enum Expected {
         is_counted: bool,
     },
     /// The keys of the operations in each branch.
-    Transaction { then: Vec<Key>, otherwise: Vec<Key> },
+    Transaction { then: Vec<Key>, otherwise: Vec<Key>, purpose: Purpose },
 }
 
 /// The read that follows a write which has exceeded a sibling limit.
@@ -89,12 +91,12 @@ impl<'a> ReplyBuilder<'a> {
         service.metrics().count_quorum(self.expected.metric_label(), &outcome);
         let mut condition = None;
         let result = match (&self.expected, outcome) {
-            (Expected::Read { key, selection, conditions, conflicts, is_counter }, Outcome::Read(read)) => {
+            (Expected::Read { key, selection, conditions, conflicts, is_counter, purpose }, Outcome::Read(read)) => {
                 let mut response = self.read(key, read, *conflicts);
                 response.selection = selection.clone();
                 response.is_counter = *is_counter;
                 response.status = conditions.as_ref().map_or(ReadStatus::Ok, |given| response.evaluate(given));
-                Ok(Response::Read(response))
+                self.unless_lock(*purpose, Response::Read(response))
             }
             (Expected::Write { key, kind, is_conditional, .. }, outcome) => {
                 if *kind == WriteKind::Delete {
@@ -104,11 +106,15 @@ impl<'a> ReplyBuilder<'a> {
                 self.response(key, outcome)
             }
             (
-                Expected::Transaction { then, otherwise },
+                Expected::Transaction { then, otherwise, purpose },
                 Outcome::Strong(StrongOutcome::Executed { succeeded, results }),
             ) => {
                 let keys = if succeeded { then } else { otherwise };
-                let results = keys.iter().zip(results).map(|(key, outcome)| self.response(key, outcome)).collect();
+                let results = keys
+                    .iter()
+                    .zip(results)
+                    .map(|(key, outcome)| self.unless_lock(*purpose, self.response(key, outcome)?))
+                    .collect();
                 Ok(Response::Executed { succeeded, results })
             }
             (_, outcome) => Err(unexpected(outcome, service.core())),
@@ -123,6 +129,17 @@ impl<'a> ReplyBuilder<'a> {
         let Expected::Write { key, options, .. } = &self.expected else { return None };
         let is_over_limit = matches!(failure, Failure::TooManySiblings { .. } | Failure::SiblingsTooLarge { .. });
         is_over_limit.then(|| ContextRead { service: self.service, key: key.clone(), options: *options })
+    }
+
+    /// Fails if `response` would pass off the holder of a lock as data.
+    fn unless_lock(&self, purpose: Purpose, response: Response<'a>) -> Result<Response<'a>, ServiceError> {
+        if let (Consistency::Strong, Purpose::Data, Response::Read(read)) = (self.consistency, purpose, &response)
+            && read.view.values.first().is_some_and(|value| is_lock(&read.key, &value.content))
+        {
+            let error = TransactionError::IsLock(KeyPrefix::new(read.key.as_bytes()));
+            return Err(failed(error.into(), self.service.core(), None));
+        }
+        Ok(response)
     }
 
     /// Returns the response to a get.

@@ -6,8 +6,9 @@ use super::error::ServiceError;
 use super::preconditions::Preconditions;
 use crate::auth::Caller;
 use bytes::Bytes;
+use dunlin_api::{Consistency, LOCK_TYPE};
 use dunlin_core::listing::ListDetail;
-use dunlin_core::replication::{Comparison, Explain, Options, Overlap, Quorum, Sloppiness, TransactionId};
+use dunlin_core::replication::{Comparison, Explain, NewContent, Options, Overlap, Quorum, Sloppiness, TransactionId};
 use dunlin_model::base::{Direction, Key};
 use dunlin_model::filter::{Filter, Patch, Pointer};
 use dunlin_model::policy::{Conflicts, Namespace};
@@ -29,6 +30,27 @@ pub struct RequestOptions {
     pub explain: Option<Explain>,
     /// The interactive transaction that the request is part of.
     pub transaction: Option<TransactionId>,
+    /// What the key is expected to contain. Clients cannot set it.
+    pub purpose: Purpose,
+}
+
+/// What a request uses its key for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Purpose {
+    /// The request can neither read nor create a lock.
+    #[default]
+    Data,
+    /// The request is a step of acquiring, renewing or releasing a lock.
+    Lock,
+}
+
+impl Purpose {
+    /// Fails if storing `content` in a key with `consistency` would forge a lock, which backups would then omit.
+    pub(super) fn check_content(self, consistency: Consistency, content: &NewContent) -> Result<(), ServiceError> {
+        let is_forged =
+            self == Purpose::Data && consistency == Consistency::Strong && content.content_type == LOCK_TYPE;
+        if is_forged { Err(ServiceError::ReservedContentType) } else { Ok(()) }
+    }
 }
 
 /// Which siblings a read returns.

@@ -2,8 +2,8 @@
 
 use crate::auth::Caller;
 use crate::kv::{
-    self, Charging, GetRequest, KeyAccess, KeyValueService, Operation, Preconditions, ReadResponse, RequestOptions,
-    ServiceError, TransactionRequest, ValueAttributes, WriteRequest,
+    self, Charging, GetRequest, KeyAccess, KeyValueService, Operation, Preconditions, Purpose, ReadResponse,
+    RequestOptions, ServiceError, TransactionRequest, ValueAttributes, WriteRequest,
 };
 use crate::usage::QuotaError;
 use base64::Engine;
@@ -45,6 +45,7 @@ impl<'a> CallerKeys<'a> {
         let queue =
             Key::new(queue_key(key.as_bytes())).map_err(|_| ServiceError::UnexpectedOutcome { in_doubt: false })?;
         caller.authorize_key(Role::Write, &queue)?;
+        let options = RequestOptions { purpose: Purpose::Lock, ..options };
         Ok(Lock::new(CallerKeys { service, caller, options, queue: queue.clone() }, key, queue, holder))
     }
 

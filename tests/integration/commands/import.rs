@@ -7,7 +7,6 @@ use crate::support::guide::run_examples;
 use crate::support::manual_cluster::{make_strong, single_node};
 use crate::support::process::{dunlin, wait_for};
 use dunlin_client::{Method, Request};
-use hyper::header::CONTENT_TYPE;
 use serde_json::json;
 use std::fs;
 use std::io::Write;
@@ -195,7 +194,9 @@ fn import_of_several_batches_spares_a_lock_and_resets_a_counter() {
     let (cluster, node) = single_node(&[]);
     assert!(make_strong(&node, "strong/").status.is_success());
     set_namespace(&node, "count/", r#"{"type":"counter"}"#);
-    send(&node, Request::put(b"strong/lock", "held").header(CONTENT_TYPE, dunlin_api::LOCK_TYPE).query("ttl", "1h"));
+    let lease = json!({"key": "strong/lock", "holder": "held", "ttl": "1h"});
+    let lock = |action: &str| send(&node, Request::raw(Method::POST, format!("/locks/{action}")).json(&lease));
+    lock("acquire");
     send(&node, Request::put(b"strong/k", "old"));
     let keys =
         (0..300).map(|number| format!("k{number}")).chain(["strong/lock", "strong/k", "count/k"].map(String::from));
@@ -203,9 +204,10 @@ fn import_of_several_batches_spares_a_lock_and_resets_a_counter() {
     fs::write(&file, json!(Vec::from_iter(keys.map(|key| json!({"key": key, "value": "7"})))).to_string()).unwrap();
     let output = fails(&["import", &file, "--url", &node.url()], "302 keys written, 0 expired, 1 failed");
     assert!(output.contains("key \"strong/lock\": it is a held lock"), "{output}");
-    for (key, value) in [("k0", "7"), ("k299", "7"), ("strong/k", "7"), ("count/k", "7"), ("strong/lock", "held")] {
+    for (key, value) in [("k0", "7"), ("k299", "7"), ("strong/k", "7"), ("count/k", "7")] {
         assert_eq!(node.send(Request::get(key.as_bytes())).body, value, "{key}");
     }
+    lock("renew");
 }
 
 #[test]

@@ -4,7 +4,6 @@ use crate::support::commands::{contents, fails, path, run, send, set_namespace, 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair, single_node};
 use crate::support::process::{dunlin, open_terminal, wait_for};
 use crate::support::requests::with_header;
-use dunlin_api::LOCK_TYPE;
 use dunlin_client::{Method, Request};
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -101,10 +100,8 @@ fn restore_to_a_time_changes_only_the_differences_and_can_be_undone() {
         assert_eq!(node.get_json("/admin/namespaces")["namespaces"].as_array().unwrap().len(), namespaces);
         assert!(succeeds(&restore(time, "--dry-run")).contains("(0 changed, 0 missing), 0 to delete"));
     }
-    send(
-        &node,
-        with_header(with_header(Request::put(b"app/s/lock", ""), "content-type", LOCK_TYPE), "if-none-match", "*"),
-    );
+    let lease = serde_json::json!({"key": "app/s/lock", "holder": "ada", "ttl": "1h"});
+    send(&node, Request::raw(Method::POST, "/locks/acquire").json(&lease));
     assert!(succeeds(&restore(&bad_time, "--yes")).contains("1 held locks to keep"));
     send(&node, with_header(Request::delete(b"app/s/lock"), "if-match", "*"));
     send(&node, with_header(Request::delete(b"app/s/large"), "if-match", "*"));

@@ -167,7 +167,7 @@ fn restore_neither_takes_a_held_lock_nor_brings_back_a_released_one() {
     under_lock(r#""$D" backup --to "$FILE"; test "$("$D" export | wc -l)" -eq 1"#);
     expect(200, lock(Method::DELETE, "first"));
     send(&node, Request::put(b"s/session", "1e".repeat(16)).query("ttl", "4m"));
-    under_lock(r#"holder=$("$D" get s/job); "$D" restore "$FILE" --force; test "$("$D" get s/job)" = "$holder""#);
+    under_lock(r#""$D" restore "$FILE" --force; "$D" list s/job --json | grep "\"revision\": *$DUNLIN_LOCK_REVISION""#);
     assert_eq!(node.send(Request::get(b"s/session")).body, "0f".repeat(16));
     expect(404, node.send(Request::get(b"s/job")));
 
@@ -182,6 +182,20 @@ fn restore_neither_takes_a_held_lock_nor_brings_back_a_released_one() {
     succeeds(&["restore", &file, "--force", "--url", &url]);
     fails(&["import", &export, "--url", &url], "it is a held lock");
     assert_eq!(expect(409, lock(Method::PUT, "third")).json().unwrap()["ID"], "second");
+}
+
+#[test]
+fn backup_has_an_eventual_value_with_the_content_type_of_locks() {
+    let (cluster, node) = single_node(&[]);
+    let (url, file) = (node.url(), path(&cluster, "backup"));
+    send(
+        &node,
+        Request::put(b"k", "data").header(hyper::header::CONTENT_TYPE, dunlin_api::LOCK_TYPE).query("ttl", "1h"),
+    );
+    succeeds(&["backup", "--to", &file, "--url", &url]);
+    send(&node, Request::delete(b"k"));
+    succeeds(&["restore", &file, "--force", "--url", &url]);
+    assert_eq!(node.send(Request::get(b"k")).body, "data");
 }
 
 #[test]

@@ -74,8 +74,8 @@ fn lock_and_transactions_survive_a_frozen_node() {
         let sums = try_join_all(nodes.iter().map(|_| Transaction::run(&cluster, &options, &count))).await.unwrap();
         assert_eq!(sums.iter().max(), Some(&3));
         assert!(tokio::time::timeout(Duration::from_secs(2), lock.lost()).await.is_err());
-        let key = cluster.send(get("lock")).await.unwrap();
-        assert_eq!(key.header("dunlin-revision"), Some(lock.revision().to_string().as_str()));
+        let listed = cluster.send(list("lock")).await.unwrap().json().unwrap();
+        assert_eq!(listed["items"][0]["revision"], lock.revision());
     });
 }
 
@@ -117,7 +117,8 @@ fn check_lock(node: &Node) {
 
     let mut holder = Process::start(lock(node, "5s", "echo started; sleep 600"));
     wait_for("the command to start", || holder.log().contains("started").then_some(()));
-    expect(204, node.send(put("lock", "another holder")));
+    expect(204, node.send(delete("lock")));
+    expect(201, node.send(put("lock", "another holder")));
     assert_eq!(wait_for("the command to be terminated", || holder.exit_status()).code(), Some(1));
     assert_eq!(value(node.send(get("lock"))), "another holder");
 

@@ -31,7 +31,34 @@ fn lock_has_one_holder_and_serves_waiters_in_order_at_any_node() {
     check_one_holder(&nodes);
     check_order(&nodes);
     check_holder_that_writes_the_key(&nodes[0]);
+    check_lock_is_not_data(&nodes[0]);
     check_refusals(&nodes[0]);
+}
+
+fn check_lock_is_not_data(node: &Node) {
+    let held = revision(call(node, "acquire", "7", json!({"ttl": "1h"})));
+    let txn = |operations: Value| post("/txn", &json!({"then": operations}));
+    let other = json!({"op": "put", "key": "other", "value": "x"});
+    let mut requests = vec![get("lock"), put("lock", "data")];
+    for operation in [
+        json!({"op": "put", "key": "lock", "value": "data"}),
+        json!({"op": "increment", "key": "lock"}),
+        json!({"op": "touch", "key": "lock", "ttl": "2h"}),
+    ] {
+        requests.extend([txn(json!([operation])), txn(json!([other, operation]))]);
+    }
+    for request in requests {
+        assert_eq!(expect(409, node.send(request)).code().unwrap(), "wrong_type");
+    }
+    expect(404, node.send(get("other")));
+    let read = expect(200, node.send(txn(json!([{"op": "get", "key": "lock"}])))).json().unwrap();
+    assert_eq!(read["results"][0]["problem"]["code"], "wrong_type");
+    assert_eq!(revision(call(node, "renew", "7", json!({"ttl": "1h"}))), held);
+    assert!(release(node, "7"));
+
+    let forged = json!({"op": "put", "key": "lock", "value": "7", "content_type": dunlin_api::LOCK_TYPE});
+    expect(400, node.send(txn(json!([forged]))));
+    expect(400, node.send(put("lock", "7").header(hyper::header::CONTENT_TYPE, dunlin_api::LOCK_TYPE)));
 }
 
 fn check_one_holder([a, b, c]: &[Node; 3]) {
@@ -73,7 +100,7 @@ fn check_order(nodes: &[Node; 3]) {
     assert!(listed_keys(nodes[0].send(list("lock"))).is_empty());
 }
 
-/// A program can also hold a lock by creating its key.
+/// A program that creates the key itself and a holder exclude each other.
 fn check_holder_that_writes_the_key(node: &Node) {
     let create = json!({
         "if": [{"key": "lock", "revision": 0}],
@@ -81,7 +108,7 @@ fn check_holder_that_writes_the_key(node: &Node) {
     });
     let take = || node.send(post("/txn", &create)).json().unwrap()["succeeded"] == true;
     assert!(take());
-    expect(409, call(node, "acquire", "new", json!({})));
+    assert_eq!(expect(409, call(node, "acquire", "new", json!({"wait": "10m"}))).code().unwrap(), "wrong_type");
     expect(204, node.send(delete("lock")));
     revision(call(node, "acquire", "new", json!({"ttl": "1h"})));
     assert!(!take());

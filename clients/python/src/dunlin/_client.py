@@ -626,7 +626,7 @@ class Client(Connection):
         ttl: how long the lock outlives this process. A value below 5 seconds is extended to between 3.4 and 5
         seconds, so that the lock survives the failure of a node.
         wait: how long to wait for another holder before raising `LockHeld`. The default is no limit, or `ttl` if the
-        key has a value that never expires.
+        key has a lock that never expires. A key with data raises `WrongType`.
         """
         lock = Lock(self._operations, key, ttl, wait)
         session = self._sessions.current()

@@ -169,7 +169,7 @@ fn full_replicas_renew_a_lock_and_keep_no_copy_of_a_deleted_value() {
         run_for(scene, 600, &[]);
         match scene.outcome(request).unwrap() {
             Outcome::Strong(StrongOutcome::Executed { succeeded, .. }) => Ok(succeeded),
-            other => Err(other),
+            other => Err(Box::new(other)),
         }
     };
     let large = bytes::Bytes::from(vec![0; 1_000]);
@@ -181,7 +181,7 @@ fn full_replicas_renew_a_lock_and_keep_no_copy_of_a_deleted_value() {
         let view = View { full: nodes.into_iter().collect(), ..view(&mut scene, node, &[]) };
         scene.feed(node, Input::View(Arc::new(view)));
     }
-    let disk_full = Err(Outcome::Failed(Failure::DiskFull));
+    let disk_full = Err(Box::new(Outcome::Failed(Failure::DiskFull)));
     for (key, value, expected) in [(&lock, "holder".into(), Ok(true)), (&data, large, disk_full)] {
         let comparisons = vec![(key.clone(), Comparison::Value(value))];
         assert_eq!(execute(&mut scene, comparisons, (key.clone(), KeyOperation::Touch(Some(60_000)))), expected);

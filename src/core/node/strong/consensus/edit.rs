@@ -4,6 +4,7 @@ use super::evaluate::{
     Changes, Evaluated, Values, check_condition, evaluate_once, has_expired, newest_value, record_bytes, record_once,
     sole_value, stamp, write_result,
 };
+use super::lock_guard::check_locks;
 use super::recorder::{Recorder, earlier_writer};
 use super::update::Evaluation;
 use crate::control::View;
@@ -340,7 +341,10 @@ impl Edit {
         let (result, changes) = match keys.iter().find_map(|key| Some((*key, self.siblings_of(key)?))) {
             None => {
                 let values = self.values_of(keys);
-                evaluate_once(transaction, &values, self.following_revisions(), self.wall)
+                match check_locks(&self.view, transaction, &values) {
+                    Ok(()) => evaluate_once(transaction, &values, self.following_revisions(), self.wall),
+                    Err(error) => (Err(error), Changes::new()),
+                }
             }
             Some((key, siblings)) => match single_write(transaction) {
                 Some(update) => self.evaluate_update(&update, &siblings),

@@ -9,6 +9,7 @@
 //! | `backoff` | Lengthens a proposer's timeouts and pauses while its rounds fail |
 //! | `edit`, `evaluate`, `update`, `voters` | Compute the next register |
 //! | `load` | Loads the values that the steps of a round need |
+//! | `lock_guard` | Refuses the writes that treat a client's lock as data |
 //! | `recorder` | Turns writes into the changes of their histories |
 //! | `holds` | Delays writes while a listing reads a snapshot |
 //! | `replicate` | Stores chosen writes as ordinary objects, and responds to updates |
@@ -26,6 +27,7 @@ pub(super) mod evaluate;
 pub(super) mod executor;
 mod holds;
 mod load;
+pub(super) mod lock_guard;
 mod losses;
 pub(super) mod proposal;
 pub(super) mod proposer;
