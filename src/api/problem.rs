@@ -113,6 +113,8 @@ pub enum Code {
     ValueIncomplete,
     /// Query cannot examine some values.
     ValuesSkipped,
+    /// Key is a held lock.
+    KeyIsLock,
     /// Internal error.
     InternalError,
 }
@@ -249,6 +251,8 @@ impl Code {
             }
             Code::ValueIncomplete => ("value_incomplete", Status::INTERNAL_SERVER_ERROR, "Value lacks a chunk"),
             Code::InternalError => ("internal_error", Status::INTERNAL_SERVER_ERROR, "Internal error"),
+            // Clients take a 409 in response to a read for siblings.
+            Code::KeyIsLock => ("key_is_lock", Status::UNPROCESSABLE_ENTITY, "Key is a held lock"),
             Code::ValuesSkipped => ("values_skipped", Status::UNPROCESSABLE_ENTITY, "Query cannot examine some values"),
             Code::NotStrong => ("not_strong", Status::BAD_REQUEST, "Key is not in a strong namespace"),
             Code::NoHistory => ("no_history", Status::BAD_REQUEST, "Key is not in a namespace with a history"),

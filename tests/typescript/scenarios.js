@@ -69,14 +69,16 @@ const SCENARIOS = {
     equal(revisions.every((revision, index) => index === 0 || revision > revisions[index - 1]), true);
     await fails(() => db.lock(key, () => JSON.parse("")), SyntaxError);
     async function lose({ signal }) {
-      const { expiresAt } = await db.get(key);
-      while (!((await db.get(key)).expiresAt > expiresAt));
+      await fails(() => db.get(key), "key_is_lock");
+      const expiry = async () => (await collect(db.list({ prefix: key })))[0].expiresAt;
+      const first = await expiry();
+      while (!((await expiry()) > first));
       await db.delete(key);
       if (!signal.aborted) await new Promise((resolve) => signal.addEventListener("abort", resolve));
     }
     await fails(() => db.lock(key, lose, { ttl: 1000, wait: 0 }), "lock_lost");
     await db.set(key, "data");
-    await fails(() => db.lock(key, () => {}, { ttl: 1 }), "lock_held");
+    await fails(() => db.lock(key, () => {}, { ttl: 1 }), "wrong_type");
     await fails(() => db.lock("eventual", () => {}), "not_strong");
   },
 

@@ -186,8 +186,8 @@ def test_waiters_are_served_in_order_and_do_not_block_renewals(cluster: Cluster,
                 for number in range(5):
                     tasks.append(asyncio.create_task(wait(db, number)))
                     await asyncio.to_thread(wait_until, lambda: count_waiters(other, key) == len(tasks))
-                expiry = listed_lock(other, key).expires_at
-                await asyncio.to_thread(wait_until, lambda: listed_lock(other, key).expires_at != expiry)
+                expiry = listed_lock(other, key).only.expires_at
+                await asyncio.to_thread(wait_until, lambda: listed_lock(other, key).only.expires_at != expiry)
                 assert listed_lock(other, key).revision == lock.revision
             await asyncio.gather(wait(db, 5), *tasks)
 
@@ -393,7 +393,7 @@ def test_synchronous_lock_and_transaction_refuse_a_coroutine_function(db: Client
         with pytest.raises(TypeError, match="the function"):
             protect(view)
     assert db.lock(key, ttl=60)(listed_lock)(db, key)
-    with pytest.raises(errors.WrongType, match="is a held lock"):
+    with pytest.raises(errors.KeyIsLock, match="is a held lock"):
         db.lock(key, ttl=60)(db.get)(key)
 
 

@@ -192,6 +192,7 @@ export interface components {
       | "range_not_satisfiable"
       | "value_incomplete"
       | "values_skipped"
+      | "key_is_lock"
       | "internal_error";
     Limit: number | string;
   };

@@ -29,6 +29,7 @@ const OUTCOMES = [
   "test_failed",
   "not_incrementable",
   "values_skipped",
+  "key_is_lock",
 ];
 /** The statuses with which a proxy refuses to forward a request. */
 const PROXY_REFUSALS = [400, 401, 403, 405, 407, 413, 414, 421, 431];

@@ -8,7 +8,7 @@ use super::namespaces::readable;
 use super::replace::{ReplaceError, Replaced, fits_headers, replace, ttl_of};
 use super::session::Session;
 use anyhow::Result;
-use dunlin_api::{BatchOperation, LOCK_TYPE, ProblemDetails, text_or_base64};
+use dunlin_api::{BatchOperation, LOCK_TYPE, text_or_base64};
 use dunlin_client::{Method, Request, StatusCode};
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
@@ -87,16 +87,9 @@ struct Results {
 pub(crate) struct OperationResult {
     status: u16,
     content_type: Option<String>,
-    problem: Option<Box<ProblemDetails>>,
 }
 
 impl OperationResult {
-    /// Nodes of release 0.4.0 return a lock as a value.
-    fn is_lock(&self) -> bool {
-        self.problem.as_ref().is_some_and(|problem| problem.code == "wrong_type")
-            || self.content_type.as_deref() == Some(LOCK_TYPE)
-    }
-
     pub(crate) fn status(&self) -> Option<StatusCode> {
         StatusCode::from_u16(self.status).ok()
     }
@@ -218,7 +211,8 @@ impl Batch {
         let mut results = send(session, &[], &gets).await?.into_iter();
         for write in writes {
             write.progress = match results.next() {
-                Some(read) if read.is_lock() => Progress::Unusual,
+                // Nodes of release 0.4.0 return a lock as a value.
+                Some(read) if read.content_type.as_deref() == Some(LOCK_TYPE) => Progress::Unusual,
                 Some(OperationResult { status: 200 | 409, .. }) => Progress::Replaceable,
                 Some(OperationResult { status: 404, .. }) => Progress::Untried,
                 _ => Progress::Unusual,

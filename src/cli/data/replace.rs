@@ -164,10 +164,9 @@ impl KeyWriter<'_> {
     }
 }
 
-/// Returns whether the response to a HEAD of a strong key shows a lock. A conflict of siblings would have a context, and
-/// nodes of release 0.4.0 return a lock as a value.
+/// Returns whether the response to a HEAD of a strong key shows a lock. Nodes of release 0.4.0 return a lock as a value.
 fn is_lock(head: &Response) -> bool {
-    (head.status == StatusCode::CONFLICT && head.context().is_none()) || head.header("content-type") == Some(LOCK_TYPE)
+    head.status == StatusCode::UNPROCESSABLE_ENTITY || head.header("content-type") == Some(LOCK_TYPE)
 }
 
 /// Returns whether the key of a read cannot have siblings.

@@ -45,7 +45,7 @@ const fn endpoint(operation: &'static str, role: Role, scope: Scope, parameters:
 
 pub(crate) fn routes() -> Vec<Route> {
     let common = [KEY_ERRORS, &[Code::ParameterInvalid, Code::TooFewReplicas, Code::OutcomeUnknown]].concat();
-    let read = &[Code::NotFound, Code::ValueIncomplete, Code::WrongType];
+    let read = &[Code::NotFound, Code::ValueIncomplete, Code::KeyIsLock];
     let write = &[
         Code::PreconditionRequired,
         Code::DiskFull,
@@ -53,6 +53,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Code::Locked,
         Code::Siblings,
         Code::WrongType,
+        Code::KeyIsLock,
         Code::ValueTooLarge,
     ];
     let locking = &[Code::NotStrong, Code::DiskFull, Code::QuotaExceeded, Code::Locked];

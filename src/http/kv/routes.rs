@@ -13,7 +13,7 @@ const CONDITION_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::TokenInvalid, 
 pub(crate) const QUORUM_ERRORS: &[Code] =
     &[Code::TooFewReplicas, Code::Overloaded, Code::NotReady, Code::OutcomeUnknown];
 pub(crate) const WRITE_ERRORS: &[Code] =
-    &[Code::PreconditionRequired, Code::DiskFull, Code::QuotaExceeded, Code::Locked, Code::WrongType];
+    &[Code::PreconditionRequired, Code::DiskFull, Code::QuotaExceeded, Code::Locked, Code::WrongType, Code::KeyIsLock];
 const TRANSACTION_ERRORS: &[Code] = &[
     Code::TransactionConflict,
     Code::NotStrong,
@@ -27,7 +27,7 @@ const READ_ERRORS: &[Code] = &[
     Code::Siblings,
     Code::RangeNotSatisfiable,
     Code::ValueIncomplete,
-    Code::WrongType,
+    Code::KeyIsLock,
 ];
 const PATCH_ERRORS: &[Code] = &[Code::MediaTypeUnsupported, Code::NotFound, Code::PatchFailed, Code::TestFailed];
 const STEP_ERRORS: &[Code] = &[
@@ -165,7 +165,7 @@ pub(crate) fn transaction_routes() -> Vec<Route> {
                 refusals,
                 PATCH_ERRORS,
                 &[Code::TransactionTooLarge, Code::NotIncrementable, Code::WrongType, Code::IdempotencyKeyReused],
-                &[Code::ValuesSkipped],
+                &[Code::ValuesSkipped, Code::KeyIsLock],
             ])
             .headers(&[EXPLAIN]),
         Route::new(TRANSACTIONS, routes!(transactions::begin_transaction))
@@ -190,7 +190,7 @@ pub(crate) fn transaction_routes() -> Vec<Route> {
             .errors(&[STEP_ERRORS, QUORUM_ERRORS])
             .headers(&[EXPLAIN]),
         Route::new(COMMIT, routes!(transactions::commit))
-            .errors(&[STEP_ERRORS, QUORUM_ERRORS, refusals, &[Code::WrongType]])
+            .errors(&[STEP_ERRORS, QUORUM_ERRORS, refusals, &[Code::KeyIsLock]])
             .headers(&[EXPLAIN]),
         Route::new(TRANSACTIONS, routes!(transactions::abort_transaction)).errors(&[STEP_ERRORS]),
     ]

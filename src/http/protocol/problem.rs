@@ -364,7 +364,7 @@ impl From<TransactionError> for Problem {
                 )
             }
             TransactionError::HistoryGone => Problem::new(Code::HistoryGone, detail),
-            TransactionError::IsLock(_) => Problem::new(Code::WrongType, detail),
+            TransactionError::IsLock(_) => Problem::new(Code::KeyIsLock, detail),
             TransactionError::Siblings(_) => Problem::new(Code::Siblings, detail),
             TransactionError::Patch(_, error) => Problem::from(*error).with(|details| details.detail = detail),
             TransactionError::IdempotencyKeyReused => {

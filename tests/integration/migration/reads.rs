@@ -13,7 +13,7 @@ pub(super) fn check_key(cluster: &Running, node: usize, answer: &Answer) {
     let get = Request::raw(Method::GET, answer.path());
     if answer.headers.get("content-type").is_some_and(|found| found == dunlin_api::LOCK_TYPE) {
         // Release 0.4.0 returned a lock as a value.
-        expect(409, cluster.send(node, get));
+        expect(422, cluster.send(node, get));
         let listed = cluster.get_json(node, &format!("/kv?prefix={key}&values=true"))["items"][0].take();
         assert_eq!(listed["revision"].to_string(), answer.headers["dunlin-revision"]);
         for field in ["value", "content_type", "modified", "expires_at"] {

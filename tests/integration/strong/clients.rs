@@ -128,6 +128,8 @@ fn check_lock(node: &Node) {
 }
 
 fn check_waiter_order(node: &Node) {
+    expect(204, node.send(delete("lock")));
+    expect(200, node.send(post("/locks/acquire", &serde_json::json!({"key": "lock", "holder": "ada", "ttl": "1h"}))));
     let [first, second, mut cancelled, last] = [1, 2, 3, 4].map(|count| {
         let waiter = lock(node, "1h", "printf %020d $DUNLIN_LOCK_REVISION").stdout(Stdio::piped()).spawn().unwrap();
         wait_for("the waiter to join", || {

@@ -48,11 +48,11 @@ fn check_lock_is_not_data(node: &Node) {
         requests.extend([txn(json!([operation])), txn(json!([other, operation]))]);
     }
     for request in requests {
-        assert_eq!(expect(409, node.send(request)).code().unwrap(), "wrong_type");
+        assert_eq!(expect(422, node.send(request)).code().unwrap(), "key_is_lock");
     }
     expect(404, node.send(get("other")));
     let read = expect(200, node.send(txn(json!([{"op": "get", "key": "lock"}])))).json().unwrap();
-    assert_eq!(read["results"][0]["problem"]["code"], "wrong_type");
+    assert_eq!(read["results"][0]["problem"]["code"], "key_is_lock");
     assert_eq!(revision(call(node, "renew", "7", json!({"ttl": "1h"}))), held);
     assert!(release(node, "7"));
 

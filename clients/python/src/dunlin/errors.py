@@ -154,7 +154,14 @@ class ConfirmationRequired(DunlinError, code="confirmation_required"):
 
 
 class WrongType(DunlinError, code="wrong_type"):
-    """The key is a counter, which takes only increments and deletes. Nothing was written."""
+    """The key is a counter, which takes only increments and deletes, or has data and cannot be locked.
+
+    Nothing was written.
+    """
+
+
+class KeyIsLock(DunlinError, code="key_is_lock"):
+    """The key is a held lock, which cannot be read or changed as a value. Nothing was written."""
 
 
 class NotIncrementable(DunlinError, code="not_incrementable"):

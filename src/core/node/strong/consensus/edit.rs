@@ -4,7 +4,7 @@ use super::evaluate::{
     Changes, Evaluated, Values, check_condition, evaluate_once, has_expired, newest_value, record_bytes, record_once,
     sole_value, stamp, write_result,
 };
-use super::lock_guard::check_locks;
+use super::lock_guard::check_change;
 use super::recorder::{Recorder, earlier_writer};
 use super::update::Evaluation;
 use crate::control::View;
@@ -326,6 +326,11 @@ impl Edit {
         if let Some(failed) = check_condition(&condition, before.clone()) {
             return StepResult::Written(failed);
         }
+        if content.is_some()
+            && let Err(error) = check_change(&self.view, &key, before.as_ref(), content.as_ref())
+        {
+            return StepResult::Written(Outcome::Failed(error.into()));
+        }
         let revision = self.next_revision();
         let change = KeyChange::new(revision, content.map(|content| stamp(content, before.as_ref(), self.wall)));
         let written = write_result(before.as_ref(), &change, self.wall);
@@ -341,10 +346,7 @@ impl Edit {
         let (result, changes) = match keys.iter().find_map(|key| Some((*key, self.siblings_of(key)?))) {
             None => {
                 let values = self.values_of(keys);
-                match check_locks(&self.view, transaction, &values) {
-                    Ok(()) => evaluate_once(transaction, &values, self.following_revisions(), self.wall),
-                    Err(error) => (Err(error), Changes::new()),
-                }
+                evaluate_once(&self.view, transaction, &values, self.following_revisions(), self.wall)
             }
             Some((key, siblings)) => match single_write(transaction) {
                 Some(update) => self.evaluate_update(&update, &siblings),

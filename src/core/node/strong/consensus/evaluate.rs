@@ -1,6 +1,8 @@
 //! The effects and results of operations on strong keys, given their current values.
 
 use super::compare::all_hold;
+use super::lock_guard::check_locks;
+use crate::control::View;
 use crate::replication::{
     Comparison, Condition, FirstUse, Idempotency, KeyOperation, KeyView, MAX_STORED_BYTES, NewContent, NewExpiry,
     Outcome, ReadResult, StrongOutcome, Transaction, TransactionError, WriteResult,
@@ -25,6 +27,7 @@ pub(super) type Evaluated = Result<StrongOutcome, TransactionError>;
 /// Like [`evaluate`], but also reads or writes the idempotency record (idempotency rule). An error can therefore have a
 /// change too. The changes have the first results of `next_revision`, and any later results are unused.
 pub(crate) fn evaluate_once(
+    view: &View,
     transaction: &Transaction,
     values: &Values,
     next_revision: impl FnMut(&Key) -> u64,
@@ -38,6 +41,7 @@ pub(crate) fn evaluate_once(
             // A single write needs only the hash of the current value, so the record omits that value.
             return Ok((StrongOutcome::Executed { succeeded: false, results: vec![failed] }, Changes::new()));
         }
+        check_locks(view, transaction, values)?;
         evaluate(transaction, values, next_revision, wall)
     })
 }

@@ -3,19 +3,14 @@
 use super::compare::all_hold;
 use super::evaluate::Values;
 use crate::control::View;
-use crate::replication::{Comparison, KeyOperation, Transaction, TransactionError};
+use crate::replication::{Comparison, KeyOperation, NewContent, Transaction, TransactionError};
 use dunlin_model::base::{ClusterVersion, Key, KeyPrefix};
+use dunlin_model::causal::Version;
 use dunlin_model::register::{LOCK_TYPE, is_lock};
 
 /// Fails if `transaction` would change a lock as if it were data. The change would end the lock unnoticed, or expire with it.
-pub(crate) fn check_locks(view: &View, transaction: &Transaction, values: &Values) -> Result<(), TransactionError> {
-    let holds_lock = |key: &Key| values.get(key).is_some_and(|version| is_lock(key, &version.content));
-    if !transaction.operations().any(|(key, _)| holds_lock(key)) {
-        return Ok(());
-    }
-    let is_repeat = transaction.idempotency.as_ref().is_some_and(|given| values.contains_key(&given.record));
-    // Nodes of release 0.4.0 cannot decode the error.
-    if is_repeat || view.layouts.newest().cluster_version < ClusterVersion::V6 {
+pub(super) fn check_locks(view: &View, transaction: &Transaction, values: &Values) -> Result<(), TransactionError> {
+    if !transaction.operations().any(|(key, _)| is_guarded(view, key, values.get(key))) {
         return Ok(());
     }
     let succeeded = all_hold(&transaction.comparisons, values)?;
@@ -25,15 +20,31 @@ pub(crate) fn check_locks(view: &View, transaction: &Transaction, values: &Value
             && comparisons.any(|(compared, comparison)| compared == key && matches!(comparison, Comparison::Value(_)))
     };
     for (key, operation) in if succeeded { &transaction.then } else { &transaction.otherwise } {
-        let is_allowed = match operation {
-            KeyOperation::Get | KeyOperation::Delete => true,
-            KeyOperation::Put(content) => content.content_type == LOCK_TYPE,
-            KeyOperation::Touch(_) => names_holder(key),
-            KeyOperation::Increment { .. } | KeyOperation::Patch(_) => false,
-        };
-        if !is_allowed && holds_lock(key) {
-            return Err(TransactionError::IsLock(KeyPrefix::new(key.as_bytes())));
+        match operation {
+            KeyOperation::Get | KeyOperation::Delete => {}
+            KeyOperation::Touch(_) if names_holder(key) => {}
+            KeyOperation::Put(content) => check_change(view, key, values.get(key), Some(content))?,
+            _ => check_change(view, key, values.get(key), None)?,
         }
     }
     Ok(())
+}
+
+/// Fails if `before` is a lock, unless another lock replaces it.
+pub(super) fn check_change(
+    view: &View,
+    key: &Key,
+    before: Option<&Version>,
+    replacement: Option<&NewContent>,
+) -> Result<(), TransactionError> {
+    if is_guarded(view, key, before) && replacement.is_none_or(|content| content.content_type != LOCK_TYPE) {
+        return Err(TransactionError::IsLock(KeyPrefix::new(key.as_bytes())));
+    }
+    Ok(())
+}
+
+/// Nodes of release 0.4.0 could not decode the error.
+fn is_guarded(view: &View, key: &Key, value: Option<&Version>) -> bool {
+    value.is_some_and(|value| is_lock(key, &value.content))
+        && view.layouts.newest().cluster_version >= ClusterVersion::V6
 }

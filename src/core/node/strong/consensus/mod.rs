@@ -27,7 +27,7 @@ pub(super) mod evaluate;
 pub(super) mod executor;
 mod holds;
 mod load;
-pub(super) mod lock_guard;
+mod lock_guard;
 mod losses;
 pub(super) mod proposal;
 pub(super) mod proposer;

@@ -9,9 +9,8 @@
 
 use super::queue::{Executed, MAX_BATCH_BYTES, Member, NextBatch};
 use crate::node::context::NodeEvent;
-use crate::node::strong::consensus::evaluate::{Changes, Values, evaluate_once, record_bytes};
+use crate::node::strong::consensus::evaluate::{Values, evaluate_once, record_bytes};
 use crate::node::strong::consensus::executor::Io;
-use crate::node::strong::consensus::lock_guard::check_locks;
 use crate::node::strong::consensus::request::{Request, as_unwritten};
 use crate::replication::{Failure, Opening, RecordStep, Step, StepResult, Transaction, TransactionError};
 use dunlin_model::base::limits::MAX_TRANSACTION_VALUE_BYTES;
@@ -317,10 +316,7 @@ impl Locked {
                 (Some(Some(earlier)), _) => earlier.revision.saturating_add(1),
                 (_, first) => first.and_then(|first| first.clone().ok()).unwrap_or_default(),
             };
-            let (result, changes) = match check_locks(&view, member.transaction(), &values) {
-                Ok(()) => evaluate_once(member.transaction(), &values, next_revision, io.now().wall),
-                Err(error) => (Err(error), Changes::new()),
-            };
+            let (result, changes) = evaluate_once(&view, member.transaction(), &values, next_revision, io.now().wall);
             // The sizes of idempotency records are known only now. The queue repeats the members that do not fit.
             recorded_bytes += record_bytes(member.transaction().idempotency.as_deref(), &changes).unwrap_or_default();
             // A history also needs the values that this member replaces.
