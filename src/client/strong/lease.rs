@@ -6,7 +6,7 @@ use crate::request_error::Problem;
 use crate::{Cluster, InDoubt, RequestError, RetryPolicy};
 use dunlin_api::{AcquireLock, LockLease, ReleaseLock, RenewLock};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use hyper::{Method, StatusCode};
+use hyper::Method;
 use serde::Serialize;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -81,7 +81,7 @@ impl Holder {
                 if Instant::now() + 2 * lease.interval < lease.deadline {
                     return Ok(lease);
                 }
-            } else if response.status != StatusCode::CONFLICT {
+            } else if response.code().as_deref() != Some("lock_held") {
                 return Err(RequestError::Refused(Problem::parse(&response)));
             } else if let Some(problem) = response.problem().filter(|problem| problem.retryable == Some(false))
                 && started.elapsed() >= self.ttl
