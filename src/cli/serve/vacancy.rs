@@ -23,8 +23,9 @@ pub(super) async fn check_vacant(settings: &Settings) -> Result<()> {
     let Ok(sender) = timeout(DIAL_INTERVAL, socket.peek_sender()).await else { return Ok(()) };
     Err(usage(format!(
         "{directory} is empty, but {} is trying to reach a node at {address}, so this node has probably lost its data \
-         directory. Mount its volume, or pass --join TICKET and another --node-name, and run `dunlin cluster replace`. To create \
-         a new cluster anyway, run `dunlin serve --init` once with the same settings",
+         directory. Mount its volume, or replace the node: start it with a new --node-name and --join with a ticket from \
+         `dunlin cluster invite`, then run `dunlin cluster replace OLD NEW --dead` and `dunlin cluster apply --wait`. To \
+         create a new cluster anyway, run `dunlin serve --init` once with the same settings",
         sender?
     )))
 }
