@@ -14,8 +14,8 @@ use dunlin_model::base::{Key, WallTime};
 use dunlin_model::causal::TokenSecret;
 use dunlin_model::policy::{KeyPrefix, Policies, PolicyVersion};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 /// How often a node checks the credentials of the requests and transactions in progress.
 pub const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,8 +33,10 @@ pub struct Authenticator {
     synchronized: AtomicBool,
     /// Whether the node has stopped waiting for that, and serves under the policies on its disk.
     uses_saved_rules: AtomicBool,
-    /// Whether the node has lacked a majority for so long that it may have missed a revocation.
-    is_cut_off: AtomicBool,
+    created: Instant,
+    /// The milliseconds after `created` from which the node may have missed a revocation. Unlike a flag, a time also
+    /// passes while the process is paused.
+    trusted_until_ms: AtomicU64,
 }
 
 /// Whether clients without credentials are allowed while authentication is off.
@@ -83,7 +85,8 @@ impl Authenticator {
             passwords: PasswordVerifierCache::new(),
             synchronized: AtomicBool::new(true),
             uses_saved_rules: AtomicBool::new(false),
-            is_cut_off: AtomicBool::new(false),
+            created: Instant::now(),
+            trusted_until_ms: AtomicU64::new(u64::MAX),
         }
     }
 
@@ -104,17 +107,18 @@ impl Authenticator {
         self.uses_saved_rules.store(true, Ordering::Release);
     }
 
-    pub(crate) fn mark_cut_off(&self) {
-        self.is_cut_off.store(true, Ordering::Release);
+    /// Makes the node count as cut off after `time`, unless this is called again.
+    pub(crate) fn trust_for(&self, time: Duration) {
+        self.trusted_until_ms.store((self.created.elapsed() + time).as_millis() as u64, Ordering::Release);
     }
 
-    pub(crate) fn mark_reconnected(&self) {
-        self.is_cut_off.store(false, Ordering::Release);
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.created.elapsed() >= Duration::from_millis(self.trusted_until_ms.load(Ordering::Acquire))
     }
 
     /// Fails if this node is cut off from the majority, and so cannot know whether `caller` still has its access.
     pub fn check_majority(&self, caller: &Caller) -> Result<(), AccessDenied> {
-        let is_cut_off = self.is_cut_off.load(Ordering::Acquire) || caller.freshness() == Some(RulesFreshness::Saved);
+        let is_cut_off = caller.freshness().is_some_and(|rules| rules == RulesFreshness::Saved || self.is_cut_off());
         if is_cut_off && self.is_revocable(caller) { Err(AccessDenied::CutOff) } else { Ok(()) }
     }
 
@@ -237,6 +241,7 @@ impl Authenticator {
         visitor: Option<Visitor>,
         now: WallTime,
     ) -> Result<String, AccessDenied> {
+        self.check_majority(caller)?;
         // The caller is checked after the rules are loaded, so that an old password cannot get a token of the new one.
         let rules = self.rules.load();
         let current = self.resolve(caller.credential(), now);

@@ -2,41 +2,41 @@
 
 use crate::auth::Authenticator;
 use dunlin_core::control::View;
+use dunlin_host::process::aligned_timer::next_tick;
 use dunlin_model::base::majority;
 use dunlin_runtime::cluster::control_handle::ControlHandle;
 use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::timeout;
 
 /// How long a node without a majority still trusts its users and tokens. A short outage then refuses nobody.
 const CUT_OFF_DELAY: Duration = Duration::from_secs(10);
 
-/// Tells `authenticator` whether this node is cut off. Returns when the control thread has exited.
+/// Interval between renewals of that trust.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Renews the trust of `authenticator` in its rules while this node has a majority. Returns when the control thread has exited.
 pub async fn follow_majority(
     control: ControlHandle,
     authenticator: Arc<Authenticator>,
     mut cluster: watch::Receiver<Arc<ClusterSnapshot>>,
 ) -> Option<()> {
     loop {
-        wait_for(&mut cluster, |view| !has_majority(view)).await?;
-        if let Ok(regained) = timeout(CUT_OFF_DELAY, wait_for(&mut cluster, has_majority)).await {
-            regained?;
-            continue;
+        authenticator.trust_for(CUT_OFF_DELAY);
+        next_tick(RENEWAL_INTERVAL).await;
+        loop {
+            cluster.wait_for(|cluster| has_majority(&cluster.view)).await.ok()?;
+            if !authenticator.is_cut_off() {
+                break;
+            }
+            // After a pause of the process, the view is outdated until this has failed. Peers with full disks send their
+            // policies too, although they cannot confirm that they have saved them.
+            if control.refresh_policies().await?.is_ok() || has_majority(&cluster.borrow().view) {
+                break;
+            }
         }
-        authenticator.mark_cut_off();
-        wait_for(&mut cluster, has_majority).await?;
-        // Peers with full disks send their policies too, although they cannot confirm that they have saved them.
-        if let Err(error) = control.refresh_policies().await? {
-            tracing::debug!(%error, "too few nodes have confirmed their policies");
-        }
-        authenticator.mark_reconnected();
     }
-}
-
-async fn wait_for(cluster: &mut watch::Receiver<Arc<ClusterSnapshot>>, condition: fn(&View) -> bool) -> Option<()> {
-    cluster.wait_for(|cluster| condition(&cluster.view)).await.ok().map(drop)
 }
 
 /// One live layout is enough, because a majority of each has saved every acknowledged revocation.

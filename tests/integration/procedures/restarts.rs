@@ -6,6 +6,7 @@ use crate::support::process::wait_for;
 use dunlin_client::{Method, Request};
 use dunlin_host::data_dir::DataDir;
 use dunlin_host::data_dir::state_files::{StateFile, table};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::fs;
 use std::io::{Read, Write};
@@ -132,6 +133,8 @@ fn node_without_a_majority_grants_nothing_and_serves_only_weak_quorums() {
     wait_for("the node to stop trusting its tokens", || (status(read()) == 503).then_some(()));
     assert_eq!(status(Request::put(b"key", "forged").query("w", "1").query("r", "1")), 503);
     assert_eq!(status(Request::raw(Method::GET, "/admin/tokens")), 503);
+    let scoped = json!({"prefix": "k", "role": "read", "ttl": "1h"});
+    assert_eq!(status(Request::raw(Method::POST, "/auth/scoped-tokens").json(&scoped)), 503);
     assert!(send_as(&token, Request::put(b"cart/1", "book")).status.is_success());
     assert_eq!([status(list("cart/1")), status(list("cart/"))], [200, 503]);
     assert_eq!(status(Request::get(b"cart/paid/1").query("r", "1")), 503);
@@ -143,6 +146,22 @@ fn node_without_a_majority_grants_nothing_and_serves_only_weak_quorums() {
     let _peer = cluster.serve("b", &[]);
     wait_for("the node to trust its tokens again", || (status(create()) == 201).then_some(()));
     assert_eq!(status(read()), 200);
+}
+
+#[test]
+#[ignore = "slow tier"]
+fn pause_counts_as_time_without_a_majority() {
+    let cluster = three_nodes();
+    let [node, b, c] = start_and_write(&cluster);
+    let token = succeeds(&["token", "create", "--role", "admin", "--url", &node.url()]);
+    let token = format!("Bearer {}", token.lines().next().unwrap());
+    let read = || node.send(Request::get(b"key").query("r", "1").header(hyper::header::AUTHORIZATION, &token)).status;
+    assert_eq!(read(), 200);
+    node.signal(Signal::STOP);
+    drop((b, c));
+    std::thread::sleep(std::time::Duration::from_secs(11));
+    node.signal(Signal::CONT);
+    assert_eq!(read(), 503);
 }
 
 #[test]
