@@ -19,7 +19,7 @@ import pytest
 from dev_cluster import Cluster, wait_until
 from proxy import Call, Reply, proxy, refuse_idempotency_keys
 
-from dunlin import AsyncClient, Client, Compare, Condition, Get, Increment, Options, Put, Touch, errors
+from dunlin import AsyncClient, Client, Compare, Condition, Entry, Get, Increment, Options, Put, Touch, errors
 
 
 @pytest.fixture
@@ -156,7 +156,7 @@ def test_increment_and_touch(db: Client, key: str) -> None:
     assert db.get(key).text == "3"
 
 
-def listed_lock(db: Client, key: str):
+def listed_lock(db: Client, key: str) -> Entry:
     return next(entry for entry in db.entries(key) if entry.key == key)
 
 
