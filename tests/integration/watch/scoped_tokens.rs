@@ -141,6 +141,9 @@ fn token_for_a_key_reaches_exactly_that_key() {
     for request in ["strong/10", "strong/1/", "strong/"].into_iter().flat_map(requests_for_key).chain(ranges) {
         assert_eq!(send(request.clone()).status, 403, "{request:?}");
     }
+    // The key is still a lock, which cannot be read.
+    expect(204, send(Request::delete(b"strong/1")));
+    expect(201, send(Request::put(b"strong/1", "v")));
     let ops = ["strong/1", "strong/10"].map(|key| json!({"op": "get", "key": key}));
     let batch = send(post("/batch", &json!({"ops": ops}))).json().unwrap();
     assert_eq!(batch["results"][0]["status"], 200);
