@@ -160,12 +160,9 @@ fn touches_fill_a_history_to_twice_its_quota_and_its_lock_remains() {
     expect(200, set(&node, "s/", &json!({"consistency": "strong", "history_ms": 3_600_000, "max_bytes": 100_000})));
     let lock = json!({"key": "s/lock", "holder": "a", "ttl": "1h"});
     expect(200, node.send(post("/locks/acquire", &lock)));
-    let write = || node.send(put("s/session", &"x".repeat(5_000)));
-    expect_problem(
-        507,
-        "quota_exceeded",
-        (0..20).map(|_| write()).find(|response| !response.status.is_success()).unwrap(),
-    );
+    // The values differ, because a change stores equal ones only once.
+    let write = |number: u8| node.send(put("s/session", &format!("{number:05000}")));
+    expect_problem(507, "quota_exceeded", (0..20).map(write).find(|response| !response.status.is_success()).unwrap());
     expect(200, node.send(post("/locks/renew", &lock)));
     let touch = || node.send(post("/txn", &json!({"then": [{"op": "touch", "key": "s/session", "ttl": "1h"}]})));
     expect(200, touch());
