@@ -119,7 +119,9 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
     for (label, result) in labels.into_iter().zip(&executed) {
         count_result(service, label, result);
     }
-    if !executed.is_empty() && executed.iter().all(|result| result.status == StatusCode::UNPROCESSABLE_ENTITY) {
+    let is_reuse =
+        |result: &BatchResult| result.problem.as_ref().is_some_and(|found| found.code == "idempotency_key_reused");
+    if !executed.is_empty() && executed.iter().all(is_reuse) {
         return Err(TransactionError::IdempotencyKeyReused.into());
     }
     let mut executed = executed.into_iter();
