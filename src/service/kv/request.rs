@@ -87,11 +87,11 @@ pub struct WriteRequest {
     pub options: RequestOptions,
     /// The causal context and the conditions of the write.
     pub preconditions: Preconditions,
-    /// Who has chosen the key.
+    /// The origin of the key.
     pub origin: KeyOrigin,
 }
 
-/// Who has chosen the key of a write.
+/// Whether the client or the node has chosen the key of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyOrigin {
     /// The client.
