@@ -148,8 +148,9 @@ fn history_marks_large_values_and_counts_toward_the_quota() {
     assert_eq!(found[0]["caller"], "anonymous");
 
     expect(200, node.send(patch_namespace("s/", &json!({"max_bytes": 100_000}))));
-    let overwrite = || node.send(put("s/same", &"x".repeat(5_000)));
-    let refused = (0..20).map(|_| overwrite()).find(|response| !response.status.is_success()).unwrap();
+    // The values differ, because a change stores equal ones only once.
+    let overwrite = |number: u8| node.send(put("s/same", &format!("{number:05000}")));
+    let refused = (0..20).map(overwrite).find(|response| !response.status.is_success()).unwrap();
     expect_problem(507, "quota_exceeded", refused);
     expect(204, node.send(delete("s/same")));
 }
