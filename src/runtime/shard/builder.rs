@@ -104,7 +104,10 @@ impl Drivers {
         let (storage, flusher) = storage.map_err(cannot_start)?;
         let scanner = Scanner::start(&finder, &flusher, parts.clock.clone()).map_err(cannot_start)?;
 
-        let config = NodeConfig { durability, cached_versions: cache.versions, ..settings.node_config() };
+        let reserve = reserve_of(settings);
+        let mut config = NodeConfig { durability, cached_versions: cache.versions, ..settings.node_config() };
+        let vote_bytes = reserve.max_vote_bytes(view.layout().partitioning.count());
+        config.max_idle_register_bytes = config.max_idle_register_bytes.min(vote_bytes);
         let config = memory.as_ref().map_or(config, |memory| memory.fit_config(config));
         let options = NodeOptions { node: view.me, boot_id, shards, seed: rand::random(), config };
         let node = Node::new(options, Arc::clone(&view), recovered);
@@ -112,7 +115,6 @@ impl Drivers {
         let (space_sender, space) = watch::channel(DiskSpace::Available);
         let activity = node.client_activity();
         let space = memory.as_ref().map_or(space, |memory| memory.space());
-        let reserve = reserve_of(settings);
         let load = NodeLoad {
             activity: activity.clone(),
             disk: Arc::clone(&disk),

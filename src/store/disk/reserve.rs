@@ -7,8 +7,9 @@
 //! | Below 3/4 | [`DiskSpace::ReserveOnly`] |
 //! | Below 1/2 | The log starts no segment for values, which may have been accepted before the last measurement |
 //! | Below 5/16 | The log starts no segment for deletes. The rest holds the output of one compaction |
+//! | Below 1/16 | The log writes no checkpoint. The rest is for a restart |
 
-use super::Disk;
+use super::{Disk, DiskError, DiskErrorKind};
 
 /// The reserve holds at least this many segments, unless they would be smaller than [`MIN_SEGMENT_BYTES`].
 const SEGMENTS: u64 = 4;
@@ -73,6 +74,19 @@ impl Reserve {
         self.protected_bytes / 2
     }
 
+    /// Returns the size of a vote at which a checkpoint with the votes of all `partitions` still fits on a full disk.
+    pub fn max_vote_bytes(self, partitions: u32) -> usize {
+        if self.bytes == 0 { usize::MAX } else { (self.bytes / 4 / u64::from(partitions)) as usize }
+    }
+
+    /// Fails unless a checkpoint with `vote_bytes` leaves enough space for a restart.
+    pub(crate) fn check_checkpoint(self, disk: &impl Disk, vote_bytes: usize) -> Result<(), DiskError> {
+        if self.free(disk).saturating_sub(self.protected_bytes / 16) < vote_bytes as u64 {
+            return Err(reserved("checkpoint".into()));
+        }
+        Ok(())
+    }
+
     /// Returns the state of a disk with `free` bytes, whose state was `before` at the last measurement.
     pub fn space(self, free: u64, before: DiskSpace) -> DiskSpace {
         let hysteresis = if before == DiskSpace::Available { 0 } else { self.bytes / HYSTERESIS_DIVISOR };
@@ -112,6 +126,16 @@ impl Reserve {
         };
         let usable = self.free(disk).saturating_sub(floor);
         (usable >= needed).then_some((usable / SEGMENT_DIVISOR).max(needed))
+    }
+}
+
+/// Returns the error for a `file` that would take space which it may not use.
+pub(crate) fn reserved(file: String) -> DiskError {
+    DiskError {
+        kind: DiskErrorKind::Full,
+        operation: "allocate",
+        file,
+        detail: "the remaining space is reserved".into(),
     }
 }
 

@@ -1,8 +1,7 @@
 //! Creates segment files, in the background whenever possible.
 
-use crate::disk::DiskErrorKind;
 use crate::disk::files::remove_if_exists;
-use crate::disk::reserve::{Reserve, SegmentUse};
+use crate::disk::reserve::{Reserve, SegmentUse, reserved};
 use crate::format::names::{segment_name, unfinished_name};
 use crate::segment::header::SEGMENT_HEADER_BYTES;
 use crate::{Disk, DiskError, Durability};
@@ -172,13 +171,8 @@ impl<F> SegmentAllocator<F> {
             self.lagging = true;
             (self.segment_bytes, Space::Reserved)
         };
-        let limit =
-            self.reserve.segment_limit(disk, purpose, segment_size(0, batch).into()).ok_or_else(|| DiskError {
-                kind: DiskErrorKind::Full,
-                operation: "allocate",
-                file: unfinished_name(self.next_number).0,
-                detail: "the remaining space is reserved".into(),
-            })?;
+        let limit = self.reserve.segment_limit(disk, purpose, segment_size(0, batch).into());
+        let limit = limit.ok_or_else(|| reserved(unfinished_name(self.next_number).0))?;
         let bytes = u64::from(bytes).min(limit - limit % PAGE_BYTES as u64) as u32;
         let next = NextSegment::create(disk, self.next_number, segment_size(bytes, batch), space, None)?;
         self.next_number += 1;
@@ -229,10 +223,10 @@ impl<F> NextSegment<F> {
         let name = unfinished_name(segment);
         remove_if_exists(disk, &name)?;
         let file = disk.create(&name)?;
-        let reserved = disk.allocate(&file, u64::from(bytes));
+        let allocated = disk.allocate(&file, u64::from(bytes));
         let prepared = match space {
-            Space::Reserved => reserved,
-            Space::Zeroed => reserved.and_then(|()| zero_fill(disk, &file, bytes, expedite)),
+            Space::Reserved => allocated,
+            Space::Zeroed => allocated.and_then(|()| zero_fill(disk, &file, bytes, expedite)),
         };
         if let Err(error) = prepared {
             // Free the space if possible. The first error is the one to report.

@@ -89,7 +89,8 @@ impl JobScheduler {
         let work = if writer.finished_count() <= MAX_UNSEALED && writer.needs_preallocation(directory.disk()) {
             Work::Preallocate { task: writer.begin_preallocation(), result: None }
         } else {
-            Work::Seal { task: manifest.seal_task(writer.next_to_seal()?.clone()), result: None }
+            let tail = writer.next_to_seal()?.clone();
+            Work::Seal { task: manifest.seal_task(tail, writer.allocator().reserve()), result: None }
         };
         self.state = State::Running;
         Some(Job { disk: directory.shared_disk(), work })

@@ -3,6 +3,7 @@
 use super::directory::{AppendError, LogDirectory};
 use super::seal::{SealResult, SealTask};
 use crate::cipher::{SegmentKey, encrypt_votes};
+use crate::disk::reserve::Reserve;
 use crate::format::checkpoint::Checkpoint;
 use crate::format::manifest::Manifest;
 use crate::format::meta_state::MetaState;
@@ -82,9 +83,10 @@ impl ManifestStore {
     }
 
     /// Returns the task that seals `tail`, which must directly follow the sealed segments.
-    pub(super) fn seal_task(&self, tail: Arc<TailSegment>) -> SealTask {
+    pub(super) fn seal_task(&self, tail: Arc<TailSegment>, reserve: Reserve) -> SealTask {
         let SealedLog { through, checkpoint, .. } = self.current.sealed;
-        SealTask { tail, before: self.meta_state.clone(), through, checkpoint, durability: self.current.durability }
+        let durability = self.current.durability;
+        SealTask { tail, before: self.meta_state.clone(), through, checkpoint, durability, reserve }
     }
 
     /// Returns whether the state that `task` started from is still current.

@@ -9,7 +9,7 @@ use crate::format::meta_state::MetaState;
 use crate::format::sealed::{CheckpointStamp, SealedSegment};
 use crate::key_file::write_key_file;
 use crate::segment::tail::TailSegment;
-use crate::{Disk, DiskError, Durability, Sequence};
+use crate::{Disk, DiskError, Durability, Reserve, Sequence};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -23,6 +23,7 @@ pub(super) struct SealTask {
     /// The checkpoint to replace.
     pub(super) checkpoint: Option<CheckpointStamp>,
     pub(super) durability: Durability,
+    pub(super) reserve: Reserve,
 }
 
 /// The changes to the manifest that complete a seal.
@@ -45,8 +46,11 @@ impl SealTask {
         let votes = if self.durability == Durability::Memory { &BTreeMap::new() } else { &after.votes };
         let checkpoint = match self.checkpoint {
             Some(stamp) if stamp.sequence == through => stamp,
-            _ => Checkpoint::of(&after, through, encrypt_votes(votes, through, self.tail.run.segment_key()))
-                .write(disk)?,
+            _ => {
+                let votes = encrypt_votes(votes, through, self.tail.run.segment_key());
+                self.reserve.check_checkpoint(disk, votes.bytes.len())?;
+                Checkpoint::of(&after, through, votes).write(disk)?
+            }
         };
         disk.sync_dir()?;
         Ok(SealResult { segment: self.tail.sealed(key_file.into()), after, through, checkpoint })

@@ -35,6 +35,8 @@ pub struct NodeConfig {
     /// From this size, the owners store a strong write from their votes, so it is not sent again. Smaller writes gain
     /// less than 5% from that, and an owner that has missed the round would lack them until anti-entropy.
     pub store_from_vote_bytes: usize,
+    /// A larger register is emptied as soon as its writes are stored, instead of with the next step or by the sweep.
+    pub max_idle_register_bytes: usize,
     /// Maximum number of objects per anti-entropy page. A full page occupies its receiver for about 2 ms.
     pub page_objects: usize,
     /// Number of recent dots per partition that can be mapped to their keys, at most 128. A peer that lacks older dots
@@ -57,7 +59,8 @@ pub struct NodeConfig {
     pub hint_bytes: u64,
     /// Maximum size of the change log and of each copy of a log, in bytes. Values above 4 MiB count as 4 MiB.
     pub change_log_bytes: usize,
-    /// Maximum number of scheduled expiries per shard, at about 25 bytes each. The latest ones are left to a sweep.
+    /// Maximum number of scheduled expiries per shard, at about 25 bytes each, for clients' keys and again for internal ones.
+    /// The latest ones are left to a sweep.
     pub max_scheduled_expiries: usize,
     /// When the store acknowledges appends.
     pub durability: Durability,
@@ -75,6 +78,7 @@ impl Default for NodeConfig {
             min_hedge_delay: Duration::from_millis(2),
             slow_transfer_bytes: 32 << 10,
             store_from_vote_bytes: 8 << 10,
+            max_idle_register_bytes: 64 << 10,
             page_objects: 128,
             recent_dots: 128,
             max_clock_ranges: 64,
