@@ -6,14 +6,18 @@ use super::request::{InvalidResponse, Request};
 use super::request_error::{Problem, RequestError};
 use super::retry::InDoubt;
 use dunlin_api::{BatchResults, Item, MAX_BATCH_OPERATIONS, Page};
+use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::{Method, StatusCode};
 use serde_json::json;
 use std::time::Instant;
 
-/// Number of keys in one batch of [`Cluster::delete_prefix`]. A node runs 32 operations of a batch at a time, and
+/// Number of keys in one batch of [`Cluster::delete_prefix`]. A node runs 32 deletes of a batch at a time, and
 /// needs less CPU time for each if the batches of a page run together.
 const DELETE_BATCH_KEYS: usize = 64;
+
+/// The batches that run together have values of about this many bytes. A node reads each value, and a history copies it.
+const DELETE_BYTES: u64 = 4 << 20;
 
 /// Such a batch may take this many times as long as one operation.
 const DELETE_BATCH_TIMEOUTS: u32 = 4;
@@ -41,21 +45,35 @@ pub(super) async fn delete_prefix(
     let mut cursor = Some(String::new());
     while let Some(position) = cursor {
         let Page { items, next, .. } = cluster.send(list.clone().query("cursor", &position)).await?.parse()?;
-        let mut batches = FuturesUnordered::new();
-        for items in items.chunks(DELETE_BATCH_KEYS) {
-            batches.push(async {
-                let (strong, eventual): (Vec<&Item>, _) = items.iter().partition(|item| item.revision.is_some());
-                delete_listed(&cluster, &batch, &eventual).await?;
-                delete_listed(&cluster, &strong_batch, &strong).await.map(|()| items.len() as u64)
-            });
-        }
-        while let Some(count) = batches.next().await {
-            deleted += count?;
-            progress(deleted);
+        let mut remaining = items.as_slice();
+        while !remaining.is_empty() {
+            let mut batches = FuturesUnordered::new();
+            for items in take_group(&mut remaining).chunks(DELETE_BATCH_KEYS) {
+                batches.push(async {
+                    let (strong, eventual): (Vec<&Item>, _) = items.iter().partition(|item| item.revision.is_some());
+                    delete_listed(&cluster, &batch, &eventual).await?;
+                    delete_listed(&cluster, &strong_batch, &strong).await.map(|()| items.len() as u64)
+                });
+            }
+            while let Some(count) = batches.next().await {
+                deleted += count?;
+                progress(deleted);
+            }
         }
         cursor = next;
     }
     Ok(deleted)
+}
+
+/// Removes and returns the first items, up to [`DELETE_BYTES`].
+fn take_group<'a>(items: &mut &'a [Item]) -> &'a [Item] {
+    let mut bytes = 0;
+    let fitting = items.iter().take_while(|item| {
+        // The chunks of a larger value are not read.
+        bytes += item.size.min(MAX_INLINE_VALUE_BYTES as u64);
+        bytes <= DELETE_BYTES
+    });
+    items.split_off(..fitting.count()).unwrap_or_default()
 }
 
 /// Deletes keys with the request `batch`, and repeats the operations that fail transiently.

@@ -36,10 +36,11 @@ use crate::replication::{
     StepResult, StrongCommand, StrongMessage, StrongOperation, StrongOutcome, StrongRequest, StrongResponse,
 };
 use consensus::executor::Executor;
+use consensus::handle::ProposerHandle;
 use consensus::proposal::Proposal;
-use consensus::proposer::ProposerHandle;
 use consensus::request::Request;
 use consensus::summary::Summarizer;
+use consensus::unstored::UnstoredBytes;
 use consensus::{acceptor, executor, proposer, read};
 use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
 use dunlin_model::base::{Key, NodeId};
@@ -64,6 +65,7 @@ pub(crate) struct Strong {
     executor: Executor,
     /// A proposer starts with its partition's first step, and then keeps its ballot between rounds.
     proposers: BTreeMap<PartitionId, ProposerHandle>,
+    unstored: UnstoredBytes,
     transactions: Services,
     sweep: Sweep,
     summarizer: Summarizer,
@@ -98,6 +100,7 @@ impl Strong {
         Self {
             executor,
             proposers: BTreeMap::new(),
+            unstored: UnstoredBytes::for_shard(cx.me.shards),
             transactions,
             sweep: Sweep::default(),
             summarizer: Summarizer::default(),
@@ -319,7 +322,7 @@ impl Strong {
         let proposal = Proposal::new(caller, step, id, cx.now.time, Duration::from_millis(timeout_ms), admission);
         let config = cx.config;
         self.executor.enter(cx, |io| {
-            let spawn = || proposer::spawn(io, partition, config);
+            let spawn = || proposer::spawn(io, partition, config, self.unstored.clone());
             let proposer = self.proposers.entry(partition).or_insert_with(spawn);
             // The proposer finds the trace by its caller.
             io.for_request(caller.into(), explain);

@@ -70,6 +70,11 @@ impl Edit {
         Arc::clone(&self.view)
     }
 
+    /// Returns the versions that `key` had before this round, if it was loaded.
+    pub(super) fn loaded(&self, key: &Key) -> &[Version] {
+        self.loaded.get(key).map_or(&[], |state| &state.versions)
+    }
+
     /// Returns whether further steps must wait for a later round.
     pub(super) fn is_full(&self) -> bool {
         self.recorder.is_full()

@@ -4,8 +4,9 @@
 //! |---|---|
 //! | `acceptor` | Votes on registers and reports them to readers |
 //! | `summary` | Reports the unstored keys of all registers to listings |
-//! | `proposal`, `proposer` | Runs the Paxos rounds of one partition |
+//! | `proposal`, `handle`, `proposer` | Runs the Paxos rounds of one partition |
 //! | `batch` | Selects the steps of one round |
+//! | `unstored` | Limits the copied values that all registers hold until they are stored |
 //! | `backoff` | Lengthens a proposer's timeouts and pauses while its rounds fail |
 //! | `edit`, `evaluate`, `update`, `voters` | Compute the next register |
 //! | `load` | Loads the values that the steps of a round need |
@@ -25,6 +26,7 @@ mod compare;
 mod edit;
 pub(super) mod evaluate;
 pub(super) mod executor;
+pub(super) mod handle;
 mod holds;
 mod load;
 mod lock_guard;
@@ -37,5 +39,6 @@ mod replicate;
 pub(super) mod request;
 pub(super) mod summary;
 mod trace;
+pub(super) mod unstored;
 mod update;
 pub(super) mod voters;

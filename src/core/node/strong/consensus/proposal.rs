@@ -1,6 +1,7 @@
 //! A step on its way through a proposer.
 
 use super::executor::Io;
+use super::unstored::Reservation;
 use crate::node::local::StrongCaller;
 use crate::replication::{Failure, Step, StepResult, StrongResponse};
 use dunlin_model::base::Time;
@@ -17,6 +18,8 @@ pub(crate) struct Proposal {
     pub(super) id: Option<StepId>,
     /// For an update, the state that a quorum had after the step arrived.
     pub(super) known: Option<Box<Filled>>,
+    /// The room for the values that the step copies.
+    pub(super) reservation: Option<Reservation>,
     /// From then on, the step does not wait for a hold.
     pub(super) urgent_at: Time,
     /// If no round has included the step by then, it is refused, so that the caller learns that nothing was written.
@@ -41,6 +44,7 @@ impl Proposal {
             step,
             id,
             known: None,
+            reservation: None,
             urgent_at: now + timeout / 3,
             refuse_at: now + timeout / 4 * 3,
             deadline: now + timeout,

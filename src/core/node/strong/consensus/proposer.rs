@@ -6,12 +6,14 @@ use super::backoff::Backoff;
 use super::batch::take_batch;
 use super::edit::Edit;
 use super::executor::Io;
+use super::handle::{Input, ProposerHandle};
 use super::holds::Holds;
 use super::load::load_values;
 use super::losses::Loss;
 use super::proposal::Proposal;
 use super::read::{self, LoadError};
 use super::replicate::{Replication, Waiter};
+use super::unstored::{Reservation, UnstoredBytes};
 use super::voters::{
     Voters, check_majority, check_reachable, continued, first_register, has_lasting_voter_id, is_rebuildable,
     may_rebuild, next_voters, too_few_voters,
@@ -23,7 +25,7 @@ use dunlin_model::causal::DotSet;
 use dunlin_model::register::{Register, RegisterBallot, RegisterVote, Stamp, revision_at};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::Durability;
-use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
+use futures_channel::mpsc::{UnboundedReceiver, unbounded};
 use futures_util::future::{Either, pending, select};
 use futures_util::{FutureExt, StreamExt};
 use std::collections::{BTreeMap, VecDeque};
@@ -34,10 +36,7 @@ use std::time::Duration;
 /// Maximum number of steps that wait for a round. Further steps fail as overloaded.
 const MAX_QUEUED_STEPS: usize = 4096;
 
-/// A larger register is emptied as soon as its writes are stored, instead of with the next step or by the sweep.
-const MAX_IDLE_REGISTER_BYTES: usize = 64 << 10;
-
-/// The same in in-memory mode, where the idle registers of all partitions must stay small beside the memory limit.
+/// Replaces [`NodeConfig::max_idle_register_bytes`] in in-memory mode, where all registers must stay small beside the limit.
 const MAX_IDLE_REGISTER_BYTES_IN_MEMORY: usize = 2 << 10;
 
 /// The longest time for which a deferred step waits for a round. The sweep waits longer.
@@ -48,19 +47,6 @@ const NO_MAJORITY_PAUSE: Duration = Duration::from_millis(250);
 
 /// The pause while the register is too full for any waiting step.
 const FULL_REGISTER_PAUSE: Duration = Duration::from_millis(10);
-
-/// Submits steps to a running proposer.
-#[derive(Debug, Clone)]
-pub(crate) struct ProposerHandle(UnboundedSender<Input>);
-
-#[derive(Debug)]
-enum Input {
-    /// A step, with the ballot that the local acceptor has promised and the highest revision that its replica has stored.
-    Submit(Box<Proposal>, RegisterBallot, u64),
-    /// A majority has stored these revisions, which were sent under this ballot.
-    Stored(RegisterBallot, DotSet),
-    NotStored(DotSet),
-}
 
 /// An acceptor's vote, and the revisions that its replica has stored if it is complete.
 type Promise = (RegisterVote, Option<DotSet>);
@@ -86,6 +72,7 @@ struct Proposer {
     register: Option<Arc<Register>>,
     queue: VecDeque<Proposal>,
     holds: Holds,
+    unstored: UnstoredBytes,
     /// Steps without a caller, which wait for a round that is needed anyway, each until the given time.
     deferred: Vec<(Time, Step)>,
     /// Steps that were proposed under a stamp which is not known to be chosen, with their results.
@@ -107,7 +94,7 @@ struct Proposer {
 }
 
 /// Starts the proposer of a partition. It runs for as long as the shard exists.
-pub(crate) fn spawn(io: &Io, partition: PartitionId, config: NodeConfig) -> ProposerHandle {
+pub(crate) fn spawn(io: &Io, partition: PartitionId, config: NodeConfig, unstored: UnstoredBytes) -> ProposerHandle {
     let (sender, inputs) = unbounded();
     let mut proposer = Proposer {
         io: io.clone(),
@@ -120,6 +107,7 @@ pub(crate) fn spawn(io: &Io, partition: PartitionId, config: NodeConfig) -> Prop
         register: None,
         queue: VecDeque::new(),
         holds: Holds::default(),
+        unstored,
         deferred: Vec::new(),
         in_doubt: Vec::new(),
         enrolling: Vec::new(),
@@ -134,32 +122,6 @@ pub(crate) fn spawn(io: &Io, partition: PartitionId, config: NodeConfig) -> Prop
     // The task's memory stays allocated while it is idle. An `async fn` that takes `self` would store the proposer twice.
     io.spawn(async move { proposer.run().await });
     ProposerHandle(sender)
-}
-
-impl ProposerHandle {
-    /// Queues a step. An update first reads its key, which would delay all other steps if it were part of a round.
-    pub(crate) fn submit(&self, io: &Io, mut proposal: Box<Proposal>, promised: RegisterBallot, last_stored: u64) {
-        let Step::Update(update) = &proposal.step else {
-            return self.send(Input::Submit(proposal, promised, last_stored));
-        };
-        // The other half of the time is for the round, or for another proposer.
-        let deadline = io.after(proposal.deadline.since(io.now().time) / 2);
-        let read = read::read_eventual(io.clone(), update.key.clone(), update.r, deadline);
-        let handle = self.clone();
-        let task_io = io.clone();
-        io.spawn(read.map(move |read| match read {
-            Ok(state) => {
-                proposal.known = Some(Box::new(state));
-                handle.send(Input::Submit(proposal, promised, last_stored));
-            }
-            Err(failure) => proposal.reply(&task_io, Err(failure)),
-        }));
-    }
-
-    fn send(&self, input: Input) {
-        // The proposer ends only when the shard is dropped, together with the tasks that wait for it.
-        let _ = self.0.unbounded_send(input);
-    }
 }
 
 impl Proposer {
@@ -236,6 +198,7 @@ impl Proposer {
                 self.highest_ballot = self.highest_ballot.max(promised);
                 self.queue.push_back(*proposal);
             }
+            Input::Reserved(proposal) => self.queue.push_back(*proposal),
             Input::NotStored(dots) => self.storing = self.storing.difference(&dots),
             Input::Stored(ballot, _) if ballot < self.unchanged_since.0 => {}
             Input::Stored(_, dots) => {
@@ -243,9 +206,10 @@ impl Proposer {
                 self.stored.union(&dots);
                 let max_bytes = match self.config.durability {
                     Durability::Memory => MAX_IDLE_REGISTER_BYTES_IN_MEMORY,
-                    Durability::Fsync | Durability::Os => MAX_IDLE_REGISTER_BYTES,
+                    Durability::Fsync | Durability::Os => self.config.max_idle_register_bytes,
                 };
-                if self.register.as_ref().is_some_and(|register| register.bytes() > max_bytes) {
+                // An earlier round would log the writes that are still being stored a second time.
+                if self.storing.is_empty() && self.register.as_ref().is_some_and(|found| found.bytes() > max_bytes) {
                     self.maintenance = self.maintenance.max(Maintenance::Flush);
                 }
             }
@@ -434,10 +398,16 @@ impl Proposer {
             self.io.sleep_until(self.io.after(FULL_REGISTER_PAUSE)).await;
             return Ok(());
         }
+        let batch = self.load_values(&current, &mut edit, batch).await;
+        let loaded = batch.len();
+        let admit = |proposal| self.unstored.admit(&self.io, &edit, proposal, &self.handle);
+        let mut batch = Vec::from_iter(batch.into_iter().filter_map(admit)).into_iter();
+        if loaded > 0 && batch.len() == 0 && self.in_doubt.is_empty() && self.maintenance == Maintenance::None {
+            return Ok(());
+        }
         self.stored = DotSet::EMPTY;
         let stamp = Stamp { round: current.head.stamp.round.saturating_add(1), ..current.head.stamp };
         let mut maintenance = std::mem::replace(&mut self.maintenance, Maintenance::None);
-        let mut batch = self.load_values(&current, &mut edit, batch).await.into_iter();
         while !edit.is_full()
             && let Some(proposal) = batch.next()
         {
@@ -509,8 +479,9 @@ impl Proposer {
         }
         self.io.emit(NodeEvent::StrongRoundChosen);
         self.backoff.reset();
+        let reserved = self.in_doubt.iter_mut().filter_map(|(_, proposal, _)| proposal.reservation.take()).collect();
         let waiters = self.resolve_doubts(&next);
-        self.store_pending(&next, waiters);
+        self.store_pending(&next, waiters, reserved);
         if maintenance == Maintenance::ChangeVoters {
             while let Some((node, response)) = call.next_responsive().await {
                 match response {
@@ -557,8 +528,14 @@ impl Proposer {
     }
 
     /// Starts storing the pending writes of a chosen register, unless that is in progress or done. The `waiters` get their
-    /// results once a quorum read would show them.
-    fn store_pending(&mut self, chosen: &Register, mut waiters: BTreeMap<Key, Vec<Waiter>>) {
+    /// results once a quorum read would show them. The `reserved` bytes are released when all these writes have ended.
+    fn store_pending(
+        &mut self,
+        chosen: &Register,
+        mut waiters: BTreeMap<Key, Vec<Waiter>>,
+        reserved: Vec<Reservation>,
+    ) {
+        let reserved = (!reserved.is_empty()).then(|| Arc::new(reserved));
         // In the order of their revisions, the writes leave no gaps in the clocks and need no residual contexts.
         let mut pending = Vec::from_iter(&chosen.pending);
         pending.sort_by_key(|(_, write)| write.change.as_ref().map(|change| change.revision));
@@ -572,9 +549,11 @@ impl Proposer {
             let handle = self.handle.clone();
             let stamp = chosen.head.stamp;
             let dots = write.dots.clone();
+            let reserved = reserved.clone();
             let replication = Replication::new(&self.io, &self.config, (self.partition, stamp), key, write);
             self.io.spawn(replication.run(waiters.remove(key).unwrap_or_default(), move |is_stored| {
                 handle.send(if is_stored { Input::Stored(stamp.ballot, dots) } else { Input::NotStored(dots) });
+                drop(reserved);
             }));
         }
         let replicas = self.io.view().layout().copies();

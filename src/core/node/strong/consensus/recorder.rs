@@ -12,8 +12,8 @@ use dunlin_model::register::{
 use dunlin_model::ring::History;
 use smallvec::SmallVec;
 
-/// Steps wait while the unstored changes in a register have this many bytes. A step's share is unknown until it is applied.
-const MAX_UNSTORED_BYTES: usize = 2 << 20;
+/// Steps wait while the unstored changes in a register have this many bytes, because every round logs all of them.
+const MAX_PENDING_BYTES: usize = 2 << 20;
 
 /// The changes of one step keep replaced values of this total size in bytes, and only the attributes of further ones. A
 /// transaction can replace 128 MiB, which no register can hold.
@@ -30,7 +30,7 @@ pub(super) struct Recorder {
     changes: Vec<((usize, u64), History, Change)>,
     /// Counts toward [`MAX_PREVIOUS_BYTES`].
     previous_bytes: usize,
-    /// Counts toward [`MAX_UNSTORED_BYTES`].
+    /// Counts toward [`MAX_PENDING_BYTES`].
     unstored_bytes: usize,
 }
 
@@ -44,7 +44,7 @@ impl Recorder {
 
     /// Returns whether further steps must wait until some changes are stored.
     pub(super) fn is_full(&self) -> bool {
-        self.unstored_bytes >= MAX_UNSTORED_BYTES
+        self.unstored_bytes >= MAX_PENDING_BYTES
     }
 
     /// Notes that the value `previous` has expired at `revision`.
