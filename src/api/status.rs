@@ -34,6 +34,9 @@ pub struct ClusterStatus {
     pub partitions: u32,
     /// The number of replicas of each key (N): the replication factor, or the number of nodes if that is smaller.
     pub replicas: usize,
+    /// What the live records on this node are for.
+    #[serde(default)]
+    pub stored_bytes: StoredBytes,
     /// The hints stored on this node, per target node.
     pub hints: Vec<HintStatus>,
     /// The partitions that this node is still bootstrapping (complete-replica rule).
@@ -232,6 +235,34 @@ pub struct MemoryStatus {
     pub limit_bytes: u64,
 }
 
+/// The size of the live records in a log by their kind, in bytes. Sizes are rounded up by at most a quarter.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StoredBytes {
+    /// Keys and their values, without the chunks of large values.
+    pub values: u64,
+    /// The changes in the histories of namespaces.
+    pub history: u64,
+    /// The outcomes of requests with an idempotency key.
+    pub idempotency_records: u64,
+    /// Writes that wait for other nodes.
+    pub hints: u64,
+    /// Unfinished uploads, and the chunks of values above 1 MiB.
+    pub uploads: u64,
+}
+
+impl StoredBytes {
+    /// Returns the name and the size of each kind.
+    pub fn by_kind(self) -> [(&'static str, u64); 5] {
+        [
+            ("values", self.values),
+            ("history", self.history),
+            ("idempotency_records", self.idempotency_records),
+            ("hints", self.hints),
+            ("uploads", self.uploads),
+        ]
+    }
+}
+
 /// An inclusive range of cluster versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterVersions {
@@ -410,6 +441,9 @@ pub struct PartitionStatus {
     pub internal_keys: usize,
     /// The size of the live records in the log, in bytes.
     pub bytes: u64,
+    /// That size by kind.
+    #[serde(skip)]
+    pub stored: StoredBytes,
 }
 
 /// A node in a preference list.

@@ -59,6 +59,7 @@ pub use format::names::{is_segment_file, is_store_file};
 pub use format::partition_meta::apply_to_vote;
 pub use format::record::{Body, HintBody, Record};
 pub use index::hash_index::Index;
+pub use index::internal::{InternalKeys, KeySet};
 pub use index::recent::RecentDots;
 pub use index::table::{PartitionTable, PreviousEntry, ResidualContext};
 pub use inspect::audit::Inconsistency;

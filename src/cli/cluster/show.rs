@@ -132,6 +132,12 @@ fn status_table(status: &ClusterStatus) -> String {
     if let missing @ 1.. = status.missing_votes {
         let _ = writeln!(out, "partitions in which this node does not vote on strong keys: {missing}");
     }
+    let kinds = status.stored_bytes.by_kind().into_iter().filter(|(_, bytes)| *bytes > 0);
+    let kinds =
+        Vec::from_iter(kinds.map(|(kind, bytes)| format!("{} {}", kind.replace('_', " "), bytesize::ByteSize(bytes))));
+    if !kinds.is_empty() {
+        let _ = writeln!(out, "stored on this node: {}", kinds.join(", "));
+    }
     if let Some(memory) = status.memory {
         let data = bytesize::ByteSize(memory.data_bytes);
         let limit = bytesize::ByteSize(memory.limit_bytes);

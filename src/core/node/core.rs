@@ -113,6 +113,12 @@ pub struct PartitionReport {
     pub register_entries: usize,
     /// Total size of the keys' current records, using the index's rounded lengths.
     pub bytes: u64,
+    /// The part of `bytes` that the changes of histories take.
+    pub history_bytes: u64,
+    /// The same for idempotency records.
+    pub idempotency_bytes: u64,
+    /// The same for the chunks of large values and the records of uploads.
+    pub upload_bytes: u64,
 }
 
 impl Node {
@@ -508,6 +514,9 @@ impl Node {
             internal_keys: table.internal_keys(),
             register_entries: table.vote.accepted.as_ref().map_or(0, |register| register.entries()),
             bytes: table.index.record_bytes(),
+            history_bytes: table.internal.changes.record_bytes(),
+            idempotency_bytes: table.internal.idempotency_records.record_bytes(),
+            upload_bytes: table.internal.uploads.record_bytes(),
         })
     }
 

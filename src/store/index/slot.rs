@@ -76,6 +76,11 @@ impl Slot {
     }
 }
 
+/// Returns the length that a slot reports for a frame of `length` bytes.
+pub(super) fn indexed_length(length: u32) -> u32 {
+    longest_of(class_of(length))
+}
+
 /// Returns the size class of a frame length. Classes 1 to 3 are multiples of 8 bytes; above that there are four classes
 /// per doubling.
 fn class_of(length: u32) -> u32 {

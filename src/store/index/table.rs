@@ -1,6 +1,7 @@
 //! The in-memory state of one partition.
 
 use super::hash_index::Index;
+use super::internal::InternalKeys;
 use super::recent::RecentDots;
 use crate::format::partition_meta::{self, PartitionMeta};
 use crate::{Body, Record, RecordLocation};
@@ -25,10 +26,8 @@ pub struct PartitionTable {
     pub hash: u64,
     /// The location of each key's newest record.
     pub index: Index,
-    /// The full hashes of the internal keys of uploads in the index.
-    internal: BTreeSet<u64>,
-    /// The same for idempotency records, which must not start the collection of chunks.
-    strong_records: BTreeSet<u64>,
+    /// The internal keys among them.
+    pub internal: InternalKeys,
     /// The keys whose context holds dots that the clock lacks (log-ordering rule).
     pub residuals: BTreeMap<Key, ResidualContext>,
     /// Keys with a residual context, each filed under one dot that the clock lacks. A key is rechecked when that dot
@@ -102,34 +101,25 @@ impl PartitionTable {
 
     /// Returns how many of the keys in the index belong to clients.
     pub fn client_keys(&self) -> usize {
-        self.index.len().saturating_sub(self.internal.len() + self.strong_records.len())
+        self.index.len().saturating_sub(self.internal.count())
     }
 
     /// Returns how many of the keys in the index belong to uploads.
     pub fn internal_keys(&self) -> usize {
-        self.internal.len()
+        self.internal.uploads.count()
     }
 
     /// Returns whether an internal key has a live version. Needs no disk read.
     pub fn has_internal(&self, key: &Key) -> bool {
         let is_deleted = self.residuals.get(key).is_some_and(|residual| residual.remains == Remains::Nothing);
-        self.internal.contains(&key.hash64()) && !is_deleted
-    }
-
-    /// Records that `key` enters the index, if it is internal.
-    pub(crate) fn add_if_internal(&mut self, key: &Key) {
-        if key.is_internal() {
-            let hashes = if key.is_of_upload() { &mut self.internal } else { &mut self.strong_records };
-            hashes.insert(key.hash64());
-        }
+        self.internal.uploads.contains(key.hash64()) && !is_deleted
     }
 
     /// Clears all per-key state.
     fn drop_keys(&mut self) {
         self.hash = 0;
         self.index = Index::default();
-        self.internal = BTreeSet::new();
-        self.strong_records = BTreeSet::new();
+        self.internal = InternalKeys::default();
         self.recent = RecentDots::default();
         self.residuals = BTreeMap::new();
         self.waiting = BTreeMap::new();
@@ -199,8 +189,7 @@ impl PartitionTable {
             None => {
                 if residual.remains == Remains::Nothing {
                     self.index.remove(key.hash64(), residual.location);
-                    self.internal.remove(&key.hash64());
-                    self.strong_records.remove(&key.hash64());
+                    self.internal.set(&key, None);
                 }
                 self.residuals.remove(&key);
             }
@@ -227,6 +216,7 @@ impl PartitionTable {
         // The index must not become empty in between, which would invalidate the truncated hash that expiry has scheduled.
         self.index.insert(hash, to);
         self.index.remove(hash, from);
+        self.internal.set(key, Some(to));
         if let Some(residual) = self.residuals.get_mut(key).filter(|residual| residual.location.is_same_record(&from)) {
             residual.location = to;
         }
@@ -291,15 +281,14 @@ impl PartitionTable {
             if let Some(old) = before.location {
                 self.index.remove(hash, old);
             }
-            self.internal.remove(&hash);
-            self.strong_records.remove(&hash);
+            self.internal.set(key, None);
             return PreviousEntry::default();
         }
         match before.location {
             Some(old) => self.index.replace(hash, old, location),
             None => self.index.insert(hash, location),
         }
-        self.add_if_internal(key);
+        self.internal.set(key, Some(location));
         if let Some(missing) = missing {
             let remains = if object.versions.is_empty() { Remains::Nothing } else { Remains::LiveVersions };
             let dots = self.share_residual(object.residual.compact_difference(&self.clock));

@@ -107,7 +107,7 @@ impl IndexBuilder {
         let before = match entry.kind {
             EntryKind::Live | EntryKind::LiveWithResidual => {
                 if entry.key.is_internal() {
-                    self.tables.entry(partition).or_default().add_if_internal(&entry.key);
+                    self.tables.entry(partition).or_default().internal.set(&entry.key, Some(location));
                 }
                 self.slots.push(Slot { partition, key_hash: entry.key.hash64(), location, entry_hash });
                 PreviousEntry { location: Some(location), entry_hash }

@@ -7,8 +7,8 @@ use crate::cluster::restores::restore_ids;
 use crate::cluster::snapshot::ClusterSnapshot;
 use crate::telemetry::progress::{ProgressTracker, time_left};
 use dunlin_api::{
-    Blocked, BootstrapStatus, ClusterStatus, ClusterVersions, Consistency, MemberAddresses, MemberState, MemberStatus,
-    NodeStatus, PartitionRow, PartitionStatus, SettingDifference, TransferStatus,
+    Blocked, BootstrapStatus, ClusterStatus, ClusterVersions, Consistency, HintStatus, MemberAddresses, MemberState,
+    MemberStatus, NodeStatus, PartitionRow, PartitionStatus, SettingDifference, StoredBytes, TransferStatus,
 };
 use dunlin_core::control::{LayoutFreshness, StoreCheck, TransferMode, View};
 use dunlin_core::membership::Member;
@@ -146,6 +146,7 @@ impl StatusBuilder {
             layout_nodes: view.layouts.newest().nodes.len(),
             partitions: view.layout().partitioning.count(),
             replicas: view.layout().copies(),
+            stored_bytes: stored_bytes(&local_partitions, &hints),
             hints,
             bootstrap,
             partitions_bootstrapping: node.bootstrapping.iter().map(|partition| partition.0).collect(),
@@ -313,7 +314,25 @@ pub(in crate::shard) fn partition_status(partition: PartitionId, report: &Partit
         keys: report.keys,
         internal_keys: report.internal_keys,
         bytes: report.bytes,
+        stored: StoredBytes {
+            values: report.bytes.saturating_sub(report.history_bytes + report.idempotency_bytes + report.upload_bytes),
+            history: report.history_bytes,
+            idempotency_records: report.idempotency_bytes,
+            hints: 0,
+            uploads: report.upload_bytes,
+        },
     }
+}
+
+fn stored_bytes(partitions: &[PartitionStatus], hints: &[HintStatus]) -> StoredBytes {
+    let mut total = StoredBytes { hints: hints.iter().map(|target| target.bytes).sum(), ..StoredBytes::default() };
+    for PartitionStatus { stored, .. } in partitions {
+        total.values += stored.values;
+        total.history += stored.history;
+        total.idempotency_records += stored.idempotency_records;
+        total.uploads += stored.uploads;
+    }
+    total
 }
 
 fn member_status(member: &Member, view: &View, snapshot: &ClusterSnapshot) -> MemberStatus {

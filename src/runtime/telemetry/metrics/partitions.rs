@@ -16,6 +16,7 @@ pub(super) struct PartitionMetrics {
     keys: Gauge,
     internal_objects: Gauge,
     record_bytes: Gauge,
+    stored_bytes: Family<[(&'static str, &'static str); 1], Gauge>,
     residual_contexts: Gauge,
     clock_gaps: Gauge,
     missing_votes: Gauge,
@@ -31,6 +32,7 @@ impl PartitionMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
         registry.register("keys", "Keys in the partitions for which this node is a primary", self.keys.clone());
         registry.register("record_bytes", "Size of the live records in those partitions", self.record_bytes.clone());
+        registry.register("stored_bytes", "Size of those records and of the hints, by kind", self.stored_bytes.clone());
         let internal = "Chunks of large values and records of uploads in those partitions";
         registry.register("internal_objects", internal, self.internal_objects.clone());
         let residual_contexts = "Keys whose causal context includes writes that the partition clock does not";
@@ -59,6 +61,9 @@ impl PartitionMetrics {
         self.keys.set(sum(|partition| partition.keys as u64));
         self.internal_objects.set(sum(|partition| partition.internal_keys as u64));
         self.record_bytes.set(sum(|partition| partition.bytes));
+        for (kind, bytes) in status.stored_bytes.by_kind() {
+            self.stored_bytes.get_or_create(&[("kind", kind)]).set(gauge(bytes));
+        }
         self.residual_contexts.set(sum(|partition| partition.residual_contexts as u64));
         self.clock_gaps.set(sum(|partition| partition.gaps as u64));
         self.register_entries.set(sum(|partition| partition.register_entries as u64));
