@@ -3,7 +3,7 @@
 use super::error::{ServiceError, failed};
 use super::key_value::KeyValueService;
 use super::progress::Progress;
-use super::request::Operation;
+use super::request::{Operation, Write};
 use super::response::{Reply, Response};
 use crate::auth::Caller;
 use dunlin_core::replication::{Failure, IdempotencyKey, TransactionError};
@@ -19,6 +19,9 @@ use std::time::Duration;
 /// core's queue for other clients.
 const BATCH_CONCURRENCY: usize = 32;
 
+/// This many puts count as one key. Their values are in memory already, and those that start together share a sync.
+const PUTS_PER_KEY: usize = 8;
+
 /// How long an operation of a batch waits for its turn before it fails as overloaded.
 const BATCH_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -29,6 +32,8 @@ pub(super) struct Execution<'a, 'c, I> {
     idempotency_key: Option<IdempotencyKey>,
     unstarted: Enumerate<I>,
     running: Vec<Running<'a, 'c>>,
+    /// The sum of the weights of `running`.
+    weight: usize,
     /// The last write of each key, if there is an idempotency key.
     last_writes: BTreeMap<Key, LastWrite>,
 }
@@ -39,6 +44,8 @@ struct Running<'a, 'c> {
     /// `None` for a transaction.
     key: Option<Key>,
     is_write: bool,
+    /// 1 for a put, otherwise [`PUTS_PER_KEY`].
+    weight: usize,
     progress: Progress<'a, 'c>,
     _permit: Option<Permit>,
     /// The later operations on the key, with their indexes.
@@ -64,6 +71,7 @@ impl<'a: 'c, 'c, I: ExactSizeIterator<Item = Operation>> Execution<'a, 'c, I> {
             caller,
             idempotency_key,
             running: Vec::with_capacity(operations.len().min(BATCH_CONCURRENCY)),
+            weight: 0,
             unstarted: operations.enumerate(),
             last_writes: BTreeMap::new(),
         }
@@ -91,6 +99,7 @@ impl<'a: 'c, 'c, I: ExactSizeIterator<Item = Operation>> Execution<'a, 'c, I> {
                 last.refusal = reply.result.as_ref().err().and_then(|error| refusal_after(error, self.service));
             }
             on_reply(running.index, reply);
+            self.weight -= running.weight;
             let mut waiting = self.running.swap_remove(position).waiting;
             if let Some((index, operation)) = waiting.pop_front() {
                 self.start(index, operation, waiting);
@@ -100,7 +109,7 @@ impl<'a: 'c, 'c, I: ExactSizeIterator<Item = Operation>> Execution<'a, 'c, I> {
 
     /// Starts operations until [`BATCH_CONCURRENCY`] keys are in progress.
     fn start_unstarted(&mut self) {
-        while self.running.len() < BATCH_CONCURRENCY
+        while self.weight < BATCH_CONCURRENCY * PUTS_PER_KEY
             && let Some((index, operation)) = self.unstarted.next()
         {
             let has_same_key =
@@ -114,6 +123,8 @@ impl<'a: 'c, 'c, I: ExactSizeIterator<Item = Operation>> Execution<'a, 'c, I> {
 
     fn start(&mut self, index: usize, operation: Operation, waiting: VecDeque<(usize, Operation)>) {
         let is_write = matches!(operation, Operation::Write(..));
+        let weight = if matches!(operation, Operation::Write(_, Write::Put(..))) { 1 } else { PUTS_PER_KEY };
+        self.weight += weight;
         let key = operation.key().cloned();
         // Unlike `try_acquire`, this does not overtake the operations that are waiting.
         let permit = self.service.batch_permits().acquire(1).now_or_never();
@@ -122,7 +133,7 @@ impl<'a: 'c, 'c, I: ExactSizeIterator<Item = Operation>> Execution<'a, 'c, I> {
             Ok(idempotency_key) if permit.is_none() => self.start_with_permit(operation, idempotency_key),
             Ok(idempotency_key) => Progress::start(self.service, self.caller, operation, idempotency_key),
         };
-        self.running.push(Running { index, key, is_write, progress, _permit: permit, waiting });
+        self.running.push(Running { index, key, is_write, weight, progress, _permit: permit, waiting });
     }
 
     /// Starts an operation once the other batches of the node leave room for it.
