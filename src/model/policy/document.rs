@@ -103,6 +103,11 @@ impl Policies {
         self.entries.get(name).map(PolicyEntry::modified)
     }
 
+    /// Returns when an entry whose name starts with `prefix` was last written or removed.
+    pub(super) fn last_change(&self, prefix: &str) -> WallTime {
+        self.range(prefix).map(|(_, entry)| entry.modified().time.wall()).max().unwrap_or_default()
+    }
+
     /// Returns whether nothing has ever been written.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty() && self.horizon == HybridTime::default()

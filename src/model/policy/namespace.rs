@@ -31,6 +31,7 @@ pub struct Namespaces {
     /// changes the settings of no key.
     unconverted: BTreeSet<KeyPrefix>,
     histories: PrefixMap<History>,
+    last_change: WallTime,
 }
 
 /// The settings of one namespace. A field that is `None` is inherited, or else uses the node's default.
@@ -253,6 +254,11 @@ impl Namespaces {
         self.histories.iter()
     }
 
+    /// Returns when a namespace was last created, changed or removed.
+    pub fn last_change(&self) -> WallTime {
+        self.last_change
+    }
+
     /// Returns the namespaces whose prefixes start with `prefix`.
     pub fn within<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a KeyPrefix> {
         self.effective.within(prefix).map(|(prefix, _)| prefix)
@@ -339,7 +345,12 @@ pub fn parse_namespaces(policies: &Policies, mut on_invalid: impl FnMut(&str, &s
             Err(error) => on_invalid(name, &error),
         }
     }
-    Namespaces { histories: PrefixMap::new(histories), ..Namespaces::resolve(PrefixMap::new(own), unconverted) }
+    let last_change = policies.last_change(ENTRY_PREFIX);
+    Namespaces {
+        histories: PrefixMap::new(histories),
+        last_change,
+        ..Namespaces::resolve(PrefixMap::new(own), unconverted)
+    }
 }
 
 #[cfg(test)]

@@ -165,6 +165,14 @@ impl HistoryLogs {
         (before.end, time)
     }
 
+    /// Returns whether a stored change may expire later than its history now requires. `find` returns the history with an id,
+    /// unless it is off.
+    pub fn may_outlive(&self, find: impl Fn(u64) -> Option<History>) -> bool {
+        self.logs.iter().any(|(id, log)| {
+            log.shortened.is_some() || find(*id).is_none_or(|history| history.expiry_of(log.time) < log.expires_at)
+        })
+    }
+
     /// Removes the logs of the histories that were turned off, once their changes have expired.
     pub fn prune(&mut self, now: WallTime, is_on: impl Fn(u64) -> bool) {
         self.logs.retain(|id, log| log.expires_at > now || is_on(*id));

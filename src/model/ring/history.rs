@@ -7,6 +7,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// A change outlives the retention by at most this many milliseconds, and at most by an eighth of it.
 const MAX_GRACE_MS: u64 = 10 * 60_000;
 
+/// The clock of a proposer can be this many milliseconds behind that of the node which has set [`History::complete_from`].
+const MAX_SKEW_MS: u64 = 10_000;
+
 /// The history of one namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct History {
@@ -21,7 +24,7 @@ pub struct History {
 impl History {
     /// Returns the time of the oldest change with which a reader starts at the time `now`.
     pub fn horizon(self, now: WallTime) -> WallTime {
-        WallTime(now.0.saturating_sub(self.retention_ms))
+        WallTime(now.0.saturating_sub(self.retention_ms).max(self.complete_from.0.saturating_sub(MAX_SKEW_MS)))
     }
 
     /// Returns when a change from `time` expires. The grace lets a reader that starts at the horizon outrun the expiry.

@@ -251,3 +251,32 @@ fn scoped_token_reads_earlier_values_only_if_it_was_created_for_that() {
         expect(of_prefix, node.send(changes(&[("prefix", "s/doc"), ("access_token", token)])));
     }
 }
+
+#[test]
+fn history_that_is_shortened_turned_off_or_removed_frees_its_space() {
+    let history_bytes = |node: &Node| node.get_json("/cluster")["stored_bytes"]["history"].as_u64().unwrap();
+    let value = "x".repeat(20_000);
+    let nodes = [single_node(&[]), single_node(&["--memory"])];
+    for (_, node) in &nodes {
+        for prefix in ["kept/", "shortened/", "off/", "removed/"] {
+            let settings = json!({"consistency": "strong", "history_ms": 3_600_000, "compression": "none"});
+            expect(200, set(node, prefix, &settings));
+            for number in 0..10 {
+                expect(201, node.send(put(&format!("{prefix}{number}"), &value)));
+                expect(204, node.send(delete(&format!("{prefix}{number}"))));
+            }
+        }
+        wait_for("the status", || (history_bytes(node) > 1_500_000).then_some(()));
+        for request in [
+            patch_namespace("shortened/", &json!({"history_ms": 1_000})),
+            patch_namespace("off/", &json!({"history_ms": null})),
+            Request::raw(Method::DELETE, "/admin/namespaces/removed/"),
+        ] {
+            assert!(node.send(request.query("force", "true")).status.is_success());
+        }
+    }
+    for (_, node) in &nodes {
+        wait_for("the space", || (400_000..=510_000).contains(&history_bytes(node)).then_some(()));
+        assert_eq!(page(node, &[("prefix", "kept/")]).0.len(), 20);
+    }
+}

@@ -6,6 +6,8 @@
 //! lost in a crash or an overflow, or has postponed because the cluster time moved back.
 
 use super::hint_rounds::{HintRounds, serve_hint_query};
+use super::retention::{RetentionCheck, expiry_of};
+use super::schedule::Schedule;
 use super::tombstones::{Tombstone, Tombstones};
 use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, Timer};
 use crate::node::local::{Change, Commit, Found, LocalStore, ReadTag, Replica};
@@ -14,6 +16,7 @@ use dunlin_model::base::{Key, NodeId, Time, WallTime};
 use dunlin_model::causal::{Counter, DotSet, is_deleted};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::DiskSpace;
+use smallvec::SmallVec;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -62,9 +65,8 @@ pub(crate) enum Cleanup {
 
 #[derive(Debug)]
 pub(crate) struct Expiry {
-    /// The times at which to check keys, with their hashes.
-    schedule: BTreeSet<(WallTime, u64)>,
-    max_scheduled: usize,
+    schedule: Schedule,
+    retention: RetentionCheck,
     /// The earliest time that the schedule has lost since the last sweep began. The next sweep begins then.
     first_unscheduled: Option<WallTime>,
     /// The latest time at which a retry was scheduled.
@@ -82,8 +84,8 @@ pub(crate) struct Expiry {
 impl Expiry {
     pub(crate) fn new(max_scheduled: usize) -> Self {
         Self {
-            schedule: BTreeSet::new(),
-            max_scheduled,
+            schedule: Schedule::new(max_scheduled),
+            retention: RetentionCheck::default(),
             first_unscheduled: Some(WallTime(0)),
             last_retry: None,
             unswept: VecDeque::new(),
@@ -97,9 +99,9 @@ impl Expiry {
     /// Schedules the committed versions that have a TTL.
     pub(crate) fn on_commit(&mut self, cx: &Context, commit: &Commit) {
         if let Change::Stored { key, object } = &commit.change
-            && let Some(first) = object.versions.iter().filter_map(|version| version.content.expires_at).min()
+            && let Some(first) = object.versions.iter().filter_map(|version| expiry_of(&cx.view, key, version)).min()
         {
-            self.add(turn_of(cx, commit.partition, first), key.hash64());
+            self.add_key(turn_of(cx, commit.partition, first), key);
         }
     }
 
@@ -117,10 +119,12 @@ impl Expiry {
         if self.last_retry.take_if(|at| at.0.saturating_sub(cx.now.wall.0) > RETRY_DELAY_MS).is_some() {
             self.first_unscheduled = Some(WallTime(0));
         }
-        let free_slots = MAX_IN_FLIGHT.saturating_sub(deletes_in_flight + store.loads().expiry_reads().count());
+        let in_flight = deletes_in_flight + store.loads().expiry_reads().count();
+        let free_slots = MAX_IN_FLIGHT.saturating_sub(in_flight);
+        let is_checking = self.retention.advance(cx, store, in_flight);
         self.read_due(cx, store, free_slots);
-        let has_backlog = self.schedule.first().is_some_and(|(at, _)| *at <= cx.now.wall);
-        if has_backlog || self.sweep(cx, store, free_slots) {
+        let has_backlog = self.schedule.first().is_some_and(|(at, _)| at <= cx.now.wall);
+        if has_backlog || self.sweep(cx, store, free_slots) || is_checking {
             cx.timers.set(cx.now.time + BACKLOG_INTERVAL, Timer::Expiry);
         }
     }
@@ -135,10 +139,12 @@ impl Expiry {
                 return None;
             }
         };
-        let expiring = state.versions.iter().filter_map(|version| Some((version.content.expires_at?, version.dot)));
-        let due = turn_of(cx, cx.partition_of(&key), expiring.clone().min()?.0);
+        let expiring =
+            state.versions.iter().filter_map(|version| Some((expiry_of(&cx.view, &key, version)?, version.dot)));
+        let expiring: SmallVec<[_; 1]> = expiring.collect();
+        let due = turn_of(cx, cx.partition_of(&key), expiring.iter().min()?.0);
         if due > cx.now.wall {
-            self.add(due, key.hash64());
+            self.add_key(due, &key);
             return None;
         }
         let is_tombstone = is_deleted(&state.versions);
@@ -162,10 +168,11 @@ impl Expiry {
             cx.timers.set(cx.timers.deadline(Timer::Expiry).min(cx.now.time + BACKLOG_INTERVAL), Timer::Expiry);
         }
         cx.emit(NodeEvent::VersionExpired);
-        let expired: DotSet = expiring.filter(|(at, _)| *at <= cx.now.wall).map(|(_, dot)| dot).collect();
+        let expired: DotSet = expiring.into_iter().filter(|(at, _)| *at <= cx.now.wall).map(|(_, dot)| dot).collect();
         let is_whole =
             state.versions.iter().all(|version| !version.content.is_counter() && expired.contains(version.dot));
-        if is_whole && (cx.is_strong(&key) || key.is_idempotency_record()) {
+        // An idempotency record needs no step, because a repeat after its TTL may find it or not.
+        if is_whole && cx.is_strong(&key) {
             return Some(Cleanup::Strong(key));
         }
         // A deleted counter beside a value of a later schema would never be purged, so it is removed like an expired value.
@@ -220,17 +227,18 @@ impl Expiry {
     /// are being appended or checked.
     pub(crate) fn pending_checks(&self, in_flight: Vec<u64>) -> impl Iterator<Item = (WallTime, u64)> {
         let unscheduled = in_flight.into_iter().chain(self.tombstones.key_hashes());
-        unscheduled.map(|hash| (WallTime(0), hash)).chain(self.schedule.iter().copied())
+        unscheduled.map(|hash| (WallTime(0), hash)).chain(self.schedule.iter())
     }
 
     /// Schedules a check of the key with `hash`.
     pub(crate) fn add(&mut self, at: WallTime, hash: u64) {
-        self.schedule.insert((at, hash));
-        if self.schedule.len() > self.max_scheduled
-            && let Some((last, _)) = self.schedule.pop_last()
-        {
-            self.first_unscheduled = Some(self.first_unscheduled.map_or(last, |first| first.min(last)));
-        }
+        let lost = self.schedule.add(at, hash);
+        self.first_unscheduled = self.first_unscheduled.into_iter().chain(lost).min();
+    }
+
+    fn add_key(&mut self, at: WallTime, key: &Key) {
+        let lost = self.schedule.add_key(at, key);
+        self.first_unscheduled = self.first_unscheduled.into_iter().chain(lost).min();
     }
 
     fn retry(&mut self, cx: &Context, hash: u64) {
@@ -248,7 +256,7 @@ impl Expiry {
         let mut bytes = 0;
         for _ in 0..MAX_PASS_KEYS {
             let may_continue = slots.len() < limit && bytes < MAX_PASS_BYTES;
-            let Some(&(_, hash)) = self.schedule.first().filter(|(at, _)| may_continue && *at <= cx.now.wall) else {
+            let Some((_, hash)) = self.schedule.first().filter(|(at, _)| may_continue && *at <= cx.now.wall) else {
                 break;
             };
             self.schedule.pop_first();
@@ -273,7 +281,7 @@ impl Expiry {
     fn next_wake_up(&self, cx: &Context) -> Time {
         let now = cx.now.time;
         let soon = WallTime(cx.now.wall.0.saturating_add(MAX_IDLE_INTERVAL.as_millis() as u64));
-        if self.schedule.first().is_some_and(|(at, _)| *at <= soon) {
+        if self.schedule.first().is_some_and(|(at, _)| at <= soon) {
             return now + INTERVAL;
         }
         let earliest = now + MIN_IDLE_INTERVAL;

@@ -4,6 +4,8 @@ mod corruption;
 mod expiry;
 mod hint_rounds;
 mod read;
+mod retention;
+mod schedule;
 mod tombstones;
 mod write;
 

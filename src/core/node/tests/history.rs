@@ -190,3 +190,21 @@ fn full_replicas_renew_a_lock_and_keep_no_copy_of_a_deleted_value() {
     let deleted = read(&mut scene, a, HistoryStart::Oldest, &[]).changes.pop().unwrap().previous.unwrap();
     assert_eq!((deleted.omitted_bytes, deleted.content.value.len()), (Some(1_000), 0));
 }
+
+#[test]
+fn only_settings_that_are_newer_than_a_change_remove_it_early() {
+    let (mut scene, nodes @ [a, ..]) = history_scene();
+    scene.set_wall_clock(WallTime(scene.wall_clock().0 + 60_000));
+    write(&mut scene, a, "s/g/key", &[]);
+    let written_at = scene.wall_clock();
+    for (changed_at, is_kept) in [(WallTime(written_at.0 - 30_000), true), (written_at, false)] {
+        nodes.into_iter().for_each(|node| set_view(&mut scene, node, &[]));
+        run_for(&mut scene, 3_000, &[]);
+        let edits = [("namespace/s/".to_owned(), PolicyEdit::Set("{}".into()))];
+        let policies = Policies::default().edited(changed_at, a, &edits).unwrap();
+        let view = View::clone(&scene.view(a, &[])).with_namespaces(&policies);
+        scene.feed(a, Input::View(Arc::new(view)));
+        run_for(&mut scene, 15_000, &[]);
+        assert_eq!(nodes.map(|node| scene.report(node).history_bytes > 0), [is_kept; 3]);
+    }
+}
