@@ -345,6 +345,7 @@ impl Toy {
             Condition::Absent => live_hash == 0,
             Condition::LiveHashIn(hashes) => live_hash != 0 && hashes.contains(&live_hash),
             Condition::LiveHashNotIn(hashes) => !hashes.contains(&live_hash),
+            Condition::AsSibling => false,
         };
         if !holds {
             return self.finish(number, Outcome::PreconditionFailed { live_hash }, effects);

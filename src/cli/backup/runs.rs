@@ -20,7 +20,6 @@ pub(super) struct Record {
     pub(super) key: Vec<u8>,
     pub(super) kind: RecordKind,
     pub(super) line: String,
-    pub(super) has_siblings: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,7 +76,7 @@ impl Record {
             Some([]) => RecordKind::Deletion,
             Some(_) => RecordKind::Values,
         };
-        Ok(Record { key, kind, line, has_siblings: siblings.is_some_and(|siblings| siblings.len() > 1) })
+        Ok(Record { key, kind, line })
     }
 }
 

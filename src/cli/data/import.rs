@@ -475,16 +475,6 @@ impl<'a> Importer<'a> {
 }
 
 impl Summary {
-    /// Adds the counts of an earlier import that has not stopped.
-    pub(crate) fn add(&mut self, earlier: &Summary) {
-        self.written += earlier.written;
-        self.expired += earlier.expired;
-        self.failed += earlier.failed;
-        self.unfit += earlier.unfit;
-        self.incomplete += earlier.incomplete;
-        self.skipped += earlier.skipped;
-    }
-
     /// Returns whether every line was written, had expired, or had nothing left to write.
     pub(crate) fn is_complete(&self) -> bool {
         self.failed == 0

@@ -94,15 +94,6 @@ impl Namespace {
 }
 
 impl Patches {
-    /// Returns the same changes, except that they make no prefix strong.
-    pub(crate) fn without_strong(&self) -> Patches {
-        let mut patches = self.0.clone();
-        for patch in patches.values_mut() {
-            patch.0.retain(|name, value| name != "consistency" || *value != "strong");
-        }
-        Patches(patches)
-    }
-
     pub(crate) fn insert(&mut self, prefix: &KeyPrefix, settings: Map<String, Value>) {
         self.0.insert(escaped(prefix.as_bytes()), NamespacePatch(settings));
     }

@@ -1,7 +1,8 @@
 //! Replaces the values of one key with those of an imported record, whatever the settings of its namespace.
 //!
 //! The first value is a conditional write without a context. Such a write supersedes all current values, and
-//! `blind_writes` does not apply to it. Each further value has a context that covers no value, so it becomes a sibling.
+//! `blind_writes` does not apply to it. Each further value becomes a sibling: that of an eventual key by a context that covers
+//! no value, and that of a strong key by `as_sibling`.
 
 use super::entry::{Content, Entry, Expiry, Sibling};
 use super::session::{Session, describe_problem};
@@ -79,16 +80,12 @@ pub(super) async fn replace(session: &Session, entry: &Entry) -> Result<Replaced
 impl KeyWriter<'_> {
     async fn write_all(&self, live: &[&Sibling]) -> Result<Replaced, ReplaceError> {
         let key = self.key;
-        if let [newest, _, ..] = live
+        if let [newest, older @ ..] = live
+            && !older.is_empty()
             && has_one_value(&self.send(|| Request::head(key)).await?)
         {
-            // Readers must not see the older values in passing.
             self.write_first(newest).await?;
-            return Err(ReplaceError::Unfit(format!(
-                "only the newest of its {} siblings was written, because a strong key or a counter takes one value; the \
-                 others remain in the file, and need a key that is eventual",
-                live.len()
-            )));
+            return self.add_to_strong_key(older).await;
         }
         // Oldest first, so that the order by modification time is preserved.
         let mut siblings = live.iter().take(MAX_SIBLINGS).rev();
@@ -114,6 +111,21 @@ impl KeyWriter<'_> {
         }
         let is_resolved = live.len() > 1 && self.send(|| Request::head(key)).await?.status == StatusCode::OK;
         Ok(if is_resolved { Replaced::NewestOnly } else { Replaced::Completely })
+    }
+
+    async fn add_to_strong_key(&self, older: &[&Sibling]) -> Result<Replaced, ReplaceError> {
+        for (written, sibling) in (1..).zip(older) {
+            let response = self.send(|| self.put(sibling).query("as_sibling", "true")).await?;
+            if response.status.is_client_error() {
+                return Err(ReplaceError::Unfit(format!(
+                    "only the newest {written} of its {} siblings were written, and the others remain in the file: {}",
+                    older.len() + 1,
+                    describe_problem(&response)
+                )));
+            }
+            succeeded(&response)?;
+        }
+        Ok(Replaced::Completely)
     }
 
     async fn write_first(&self, sibling: &Sibling) -> Result<(), ReplaceError> {
@@ -169,7 +181,7 @@ fn is_lock(head: &Response) -> bool {
     head.status == StatusCode::UNPROCESSABLE_ENTITY || head.header("content-type") == Some(LOCK_TYPE)
 }
 
-/// Returns whether the key of a read cannot have siblings.
+/// Returns whether ordinary writes give the key of a read no siblings.
 fn has_one_value(read: &Response) -> bool {
     read.header(header::CONSISTENCY) == Some("strong") || read.header(header::TYPE) == Some("counter")
 }

@@ -265,6 +265,9 @@ pub enum Condition {
     Absent,
     /// `If-None-Match: "t", ...`: the hash of the live dots is none of these.
     LiveHashNotIn(Vec<u64>),
+    /// A strong key keeps its values, and gets the new one as its oldest sibling (sibling rule). Only a single put with this
+    /// condition is applied, and it is false for all other writes. Requires cluster version 6.
+    AsSibling,
 }
 
 impl Condition {
@@ -290,6 +293,7 @@ impl Condition {
             Condition::Absent => !lives(),
             Condition::LiveHashIn(hashes) => lives() && hashes.contains(&visible.live_hash()),
             Condition::LiveHashNotIn(hashes) => !lives() || !hashes.contains(&visible.live_hash()),
+            Condition::AsSibling => false,
         }
     }
 }

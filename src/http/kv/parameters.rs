@@ -45,6 +45,7 @@ pub(super) const PUT: Endpoint = per_key(
         EXPLAIN,
         TTL,
         RESET,
+        AS_SIBLING,
         LOCK_ID,
         CONTENT_DIGEST,
         CONTEXT,
@@ -109,8 +110,11 @@ pub(super) const ACQUIRE_LOCK: Endpoint = per_key("watch", Role::Write, &[TIMEOU
 pub(super) const LOCK: Endpoint = per_key("lock", Role::Write, &[TIMEOUT]);
 pub(crate) const UPLOADS: Endpoint = per_key("upload", Role::Write, &[TIMEOUT]);
 pub(crate) const BEGIN_UPLOAD: Endpoint = per_key("upload", Role::Write, &[TIMEOUT, EXPORTED_METADATA]);
-pub(crate) const COMPLETE_UPLOAD: Endpoint =
-    per_key("upload", Role::Write, &[R, W, SLOPPY, TIMEOUT, EXPLAIN, TTL, CONTEXT, IF_MATCH, IF_NONE_MATCH]);
+pub(crate) const COMPLETE_UPLOAD: Endpoint = per_key(
+    "upload",
+    Role::Write,
+    &[R, W, SLOPPY, TIMEOUT, EXPLAIN, TTL, AS_SIBLING, CONTEXT, IF_MATCH, IF_NONE_MATCH],
+);
 
 const R: Parameter = query(
     "r",
@@ -146,6 +150,12 @@ const RESET: Parameter = query(
     Kind::Boolean,
     Value("false"),
     "Delete a counter and give it the decimal value in the body, in one step. Concurrent increments are added to it.",
+);
+const AS_SIBLING: Parameter = query(
+    "as_sibling",
+    Kind::Boolean,
+    Value("false"),
+    "Add the value to those of a strong key, as the oldest. For restores and imports, and only for admins.",
 );
 const LOCK_ID: Parameter =
     query("ID", Kind::Text, Value("4f1c"), "Ignored. OpenTofu and Terraform add it while they hold a lock.");

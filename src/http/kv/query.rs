@@ -6,7 +6,7 @@ use crate::protocol::response::{Response, to_json};
 use dunlin_api::{BareUnit, DurationError, Limit, TimeToLive, parse_duration};
 use dunlin_core::replication::{Explain, Quorum, Sloppiness};
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
-use dunlin_service::kv::{MAX_TTL_MS, RequestOptions, Selection, Ttl};
+use dunlin_service::kv::{MAX_TTL_MS, Purpose, RequestOptions, Selection, Ttl};
 use dunlin_service::watch::MAX_WAIT_MS;
 use hyper::header::CONTENT_LENGTH;
 use std::time::Duration;
@@ -42,6 +42,9 @@ impl KeyQuery {
         match name {
             "ttl" => self.ttl = Some(ttl(name, &value)?),
             "reset" => self.resets_counter = value.parse().map_err(|_| invalid_value(name, &["true", "false"]))?,
+            "as_sibling" if value == "true" => self.options.purpose = Purpose::Sibling,
+            "as_sibling" if value == "false" => {}
+            "as_sibling" => return Err(invalid_value(name, &["true", "false"])),
             "ID" => {}
             "wait" => {
                 self.wait = Some(Duration::from_millis(duration_ms(name, &value, BareUnit::Seconds, MAX_WAIT_MS)?))

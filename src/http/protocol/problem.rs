@@ -227,6 +227,9 @@ impl From<ServiceError> for Problem {
             ServiceError::InvalidReset(_) => {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("reset".into()))
             }
+            ServiceError::InvalidSibling => {
+                Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("as_sibling".into()))
+            }
             ServiceError::IdempotencyUnsupported(reason) => Problem::not_idempotent(reason),
             ServiceError::ConditionInBranch => Problem::new(Code::RequestMalformed, detail),
             ServiceError::Quota(QuotaError::Exceeded { .. } | QuotaError::ExceededWithHistory { .. }) => Problem::new(Code::QuotaExceeded, detail),

@@ -76,7 +76,7 @@ pub struct PendingWrite {
     pub change: Option<KeyChange>,
     /// The dots of all these revisions, including those that `change` has replaced.
     pub dots: DotSet,
-    /// The context of a change of an eventual key. It is empty for a strong key, whose changes supersede all versions.
+    /// The context of a change of an eventual key, or of a new sibling of a strong key. It is empty if the change supersedes all versions.
     #[serde(default, skip_serializing_if = "DotSet::is_empty")]
     pub context: DotSet,
 }
@@ -195,7 +195,7 @@ impl Register {
 }
 
 impl PendingWrite {
-    /// Returns whether this is a change of a strong key.
+    /// Returns whether this is a change of a strong key that leaves no sibling.
     pub fn supersedes_all(&self) -> bool {
         self.change.is_some() && self.context.is_empty()
     }

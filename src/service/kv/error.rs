@@ -55,6 +55,11 @@ pub enum ServiceError {
     /// The reset of a counter is invalid for this reason.
     #[error("reset {0}")]
     InvalidReset(&'static str),
+    /// The request cannot add a sibling.
+    #[error(
+        "as_sibling needs a strong key, no context or condition, and cluster version 6; see `dunlin cluster upgrade`"
+    )]
+    InvalidSibling,
     /// The value exceeds the size limit.
     #[error("the value exceeds the limit of {limit} bytes")]
     ValueTooLarge {

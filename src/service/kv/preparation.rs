@@ -8,7 +8,9 @@ use super::idempotency::{check_idempotent, record_of};
 use super::key_value::KeyValueService;
 use super::preconditions::{Preconditions, WriteConditions, WriteKind};
 use super::reply::{Expected, ReplyBuilder};
-use super::request::{GetRequest, KeyOrigin, Operation, RequestOptions, TransactionRequest, Write, WriteRequest};
+use super::request::{
+    GetRequest, KeyOrigin, Operation, Purpose, RequestOptions, TransactionRequest, Write, WriteRequest,
+};
 use crate::auth::Caller;
 use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
@@ -16,7 +18,7 @@ use dunlin_core::replication::{
     self, Command, Condition, ContentPatch, CounterOperation, Failure, IdempotencyKey, IfAbsent, KeyOperation,
     KeyRequest, NewExpiry, Session, Transaction,
 };
-use dunlin_model::base::Key;
+use dunlin_model::base::{ClusterVersion, Key};
 use dunlin_model::filter::Patch;
 use dunlin_model::policy::BlindWrites;
 use dunlin_model::register::Author;
@@ -96,6 +98,7 @@ impl<'a, 'c> Preparation<'a, 'c> {
             _ => WriteKind::Other,
         };
         let conditions = match consistency {
+            _ if options.purpose == Purpose::Sibling => self.as_sibling(consistency, &verified.for_write()?)?,
             Consistency::Eventual => verified.for_write()?.in_namespace(&namespace, kind)?,
             // A transaction validates its reads, so its writes are not blind.
             Consistency::Strong if session.is_none() && namespace.blind_writes == Some(BlindWrites::Reject) => {
@@ -120,6 +123,19 @@ impl<'a, 'c> Preparation<'a, 'c> {
         let expected = Expected::Write { key: key.clone(), options, kind, is_conditional, is_counted };
         let request = KeyRequest { key, operation, options, idempotency, author, session };
         Ok((Box::new(request), ReplyBuilder::new(service, expected, consistency, Some(admission))))
+    }
+
+    /// Only an admin can give a strong key a sibling, because other clients rely on its single value.
+    fn as_sibling(&self, consistency: Consistency, given: &WriteConditions) -> Result<WriteConditions, ServiceError> {
+        self.caller.authorize(Role::Admin, b"")?;
+        if consistency != Consistency::Strong || !given.is_blind() || !self.has_version_6() {
+            return Err(ServiceError::InvalidSibling);
+        }
+        Ok(WriteConditions { seen: None, condition: Condition::AsSibling })
+    }
+
+    fn has_version_6(&self) -> bool {
+        self.service.core().view().layouts.newest().cluster_version >= ClusterVersion::V6
     }
 
     /// Removes the only operation of a transaction, if it is an increment or a touch of an eventual key. That is atomic

@@ -30,7 +30,7 @@ pub struct RequestOptions {
     pub explain: Option<Explain>,
     /// The interactive transaction that the request is part of.
     pub transaction: Option<TransactionId>,
-    /// What the key is expected to contain. Clients cannot set it.
+    /// What the request uses its key for.
     pub purpose: Purpose,
 }
 
@@ -42,13 +42,15 @@ pub enum Purpose {
     Data,
     /// The request is a step of acquiring, renewing or releasing a lock.
     Lock,
+    /// The request restores an older sibling of a strong key.
+    Sibling,
 }
 
 impl Purpose {
     /// Fails if storing `content` in a key with `consistency` would forge a lock, which backups would then omit.
     pub(super) fn check_content(self, consistency: Consistency, content: &NewContent) -> Result<(), ServiceError> {
         let is_forged =
-            self == Purpose::Data && consistency == Consistency::Strong && content.content_type == LOCK_TYPE;
+            self != Purpose::Lock && consistency == Consistency::Strong && content.content_type == LOCK_TYPE;
         if is_forged { Err(ServiceError::ReservedContentType) } else { Ok(()) }
     }
 }

@@ -113,6 +113,49 @@ fn strong_keys_are_restored_with_the_siblings_from_before_their_conversion() {
 }
 
 #[test]
+fn restore_in_place_takes_siblings_into_a_strong_prefix() {
+    let (cluster, node) = single_node(&[]);
+    let (url, before, after) = (node.url(), path(&cluster, "before"), path(&cluster, "after"));
+    write_siblings(&node, b"s/deleted", 64, |number| number.to_string());
+    write_siblings(&node, b"s/resolved", 3, |number| number.to_string().repeat(1 + number % 2 * (1 << 20)));
+    let expected = contents(&["--url", &url]);
+    succeeds(&["backup", "--to", &before, "--url", &url]);
+    set_namespace(&node, "s/", r#"{"consistency":"strong","history_ms":3600000}"#);
+    succeeds(&["backup", "--to", &after, "--url", &url]);
+    let converted = contents(&["--url", &url]);
+    assert_eq!(expected.len(), converted.len());
+    for file in [&before, &after] {
+        send(&node, Request::delete(b"s/deleted"));
+        send(&node, Request::put(b"s/resolved", "resolved"));
+        succeeds(&["restore", file, "--force", "--url", &url]);
+        assert_eq!(node.send(Request::get(b"s/resolved")).status, 409);
+        assert_eq!(contents(&["--url", &url]), converted);
+    }
+    send(&node, Request::put(b"s/resolved", "again"));
+    assert_eq!(node.send(Request::get(b"s/resolved")).body, "again");
+}
+
+#[test]
+fn only_an_admin_adds_a_sibling_and_only_to_a_strong_value() {
+    let (_cluster, node) = single_node(&[]);
+    let url = node.url();
+    set_namespace(&node, "s/", STRONG);
+    let sibling = |key: &[u8]| Request::put(key, "older").query("as_sibling", "true");
+    assert_eq!(node.send(sibling(b"eventual")).status, 400);
+    assert_eq!(node.send(sibling(b"s/k")).status, 412);
+    send(&node, Request::put(b"s/k", "newer"));
+    assert_eq!(node.send(with_header(sibling(b"s/k"), "idempotency-key", "1")).status, 412);
+    let admin = succeeds(&["token", "create", "--role", "admin", "--url", &url]);
+    let writer = succeeds(&["token", "create", "--role", "write", "--token", admin.trim(), "--url", &url]);
+    let by =
+        |token: &str, request| node.send(with_header(request, "authorization", &format!("Bearer {}", token.trim())));
+    assert_eq!(by(&writer, sibling(b"s/k")).status, 403);
+    assert_eq!(by(&admin, sibling(b"s/k")).status, 204);
+    assert_eq!(by(&writer, Request::get(b"s/k")).status, 409);
+    assert_eq!(by(&writer, Request::get(b"s/k").query("resolve", "newest")).body, "newer");
+}
+
+#[test]
 fn removals_of_users_are_restored_and_outlast_their_records() {
     let (cluster, node) = single_node(&[]);
     let (url, file) = (node.url(), path(&cluster, "backup"));

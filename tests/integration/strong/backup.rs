@@ -41,11 +41,11 @@ fn restore_keeps_keys_strong_and_revisions_increasing() {
     expect(409, new.send(get("e/key")));
 
     let (_cluster, all_strong) = single_node(&["--consistency", "strong"]);
-    let partial = dunlin().args(["restore", file, "--url", &all_strong.url()]).output().unwrap();
-    let report = String::from_utf8(partial.stderr).unwrap();
-    assert!(!partial.status.success(), "{report}");
-    assert!(report.contains("setting w is left out") && report.contains("only the newest"), "{report}");
-    assert_eq!(value(all_strong.send(get("e/key"))), "newer");
+    let report = run(&all_strong, &["restore", file]);
+    assert!(report.contains("setting w is left out"), "{report}");
+    let conflict = expect(409, all_strong.send(get("e/key"))).json().unwrap();
+    assert_eq!(conflict["siblings"].as_array().map(Vec::len), Some(2));
+    assert_eq!(value(all_strong.send(get("e/key").query("resolve", "newest"))), "newer");
 }
 
 #[test]

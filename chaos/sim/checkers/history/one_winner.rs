@@ -19,7 +19,7 @@ pub fn check_one_winner(oracle: &Oracle, conditions: &BTreeMap<WriteId, Conditio
     let allowed = match condition {
         Condition::LiveHashIn(_) => 1,
         Condition::Absent => 1 + removals.count(),
-        Condition::Always | Condition::Exists | Condition::LiveHashNotIn(_) => return None,
+        Condition::Always | Condition::Exists | Condition::LiveHashNotIn(_) | Condition::AsSibling => return None,
     };
     let won = writes().filter(|(id, _)| oracle.must_survive(*id) && conditions.get(id) == Some(condition));
     let winners: Vec<WriteId> = won.map(|(id, _)| id).collect();

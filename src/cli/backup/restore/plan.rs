@@ -35,8 +35,6 @@ pub(super) struct Plan {
     /// The keys of the backup that must not be written.
     pub(super) skipped: Run,
     pub(super) deletes: Run,
-    /// The strong keys with siblings, which are written before their prefix becomes strong. They are among the skipped keys.
-    pub(super) adopted: Run,
 }
 
 /// How the keys are compared.
@@ -45,8 +43,6 @@ pub(super) struct Comparison<'a> {
     pub(super) quorum: ReadQuorum,
     /// No key may remain under these prefixes, whose schemas the restore must change.
     pub(super) retyped: &'a [KeyPrefix],
-    /// The prefixes that are strong in the cluster, and stay so.
-    pub(super) strong: &'a [&'a [u8]],
     /// Whether a key that has not changed is left alone, which needs the values in the cluster.
     pub(super) skips_unchanged: bool,
 }
@@ -59,7 +55,6 @@ struct Planner<'a> {
     counts: Counts,
     skipped: ArchiveWriter<File>,
     deletes: ArchiveWriter<File>,
-    adopted: ArchiveWriter<File>,
 }
 
 impl Comparison<'_> {
@@ -74,7 +69,6 @@ impl Comparison<'_> {
             counts: Counts::default(),
             skipped: scratch.writer()?,
             deletes: scratch.writer()?,
-            adopted: scratch.writer()?,
         };
         let range = RangeArgs::starting_with(manifest.key_prefix());
         let mut pages = if self.skips_unchanged {
@@ -91,13 +85,8 @@ impl Comparison<'_> {
         while planner.stored.key().is_some() {
             planner.compare_next(None).await?;
         }
-        let Planner { counts, skipped, deletes, adopted, .. } = planner;
-        Ok(Plan {
-            counts,
-            skipped: scratch.run_of(skipped)?,
-            deletes: scratch.run_of(deletes)?,
-            adopted: scratch.run_of(adopted)?,
-        })
+        let Planner { counts, skipped, deletes, .. } = planner;
+        Ok(Plan { counts, skipped: scratch.run_of(skipped)?, deletes: scratch.run_of(deletes)? })
     }
 }
 
@@ -129,10 +118,7 @@ impl Planner<'_> {
         };
         match current {
             None if wanted.is_empty() => {}
-            None => {
-                self.counts.created += 1;
-                self.adopt_siblings(&record)?;
-            }
+            None => self.counts.created += 1,
             Some(item) if is_lock(&item) => {
                 self.keep_lock(&record.key)?;
                 self.skipped.write_line(&deletion_line(&record.key))?;
@@ -140,45 +126,15 @@ impl Planner<'_> {
             Some(_) if wanted.is_empty() => self.add_later_key(&record.key)?,
             Some(item) => {
                 self.check_not_retyped(&record.key)?;
-                if self.may_keep(item, &record, &wanted).await? {
+                if self.comparison.skips_unchanged && self.is_unchanged(item, &record, &wanted).await? {
                     self.counts.unchanged += 1;
                     self.skipped.write_line(&deletion_line(&record.key))?;
                 } else {
                     self.counts.overwritten += 1;
-                    self.adopt_siblings(&record)?;
                 }
             }
         }
         Ok(())
-    }
-
-    /// A strong key has siblings only from before its prefix became strong, so a restore takes the same path.
-    fn adopt_siblings(&mut self, record: &Record) -> Result<()> {
-        if record.has_siblings
-            && covers(&self.comparison.source.manifest.strong_prefixes(), &record.key)
-            && !covers(self.comparison.strong, &record.key)
-        {
-            self.adopted.write_line(&deletion_line(&record.key))?;
-            self.skipped.write_line(&deletion_line(&record.key))?;
-        }
-        Ok(())
-    }
-
-    /// Returns whether the key of `item` needs no write.
-    async fn may_keep(&self, item: Item, stored: &Record, wanted: &KeyContents) -> Result<bool> {
-        if self.comparison.skips_unchanged {
-            return self.is_unchanged(item, stored, wanted).await;
-        }
-        // A write would leave only the newest of the siblings of a strong key.
-        if item.siblings < 2 || !stored.has_siblings || !covers(self.comparison.strong, &stored.key) {
-            return Ok(false);
-        }
-        let range = RangeArgs::starting_with(&stored.key);
-        let items = KeyReader::new(self.session, &self.comparison.quorum).pages(&range).next(1).await?;
-        match items.into_iter().flatten().find(|item| item.key_bytes().as_ref() == Some(&stored.key)) {
-            Some(item) => self.is_unchanged(item, stored, wanted).await,
-            None => Ok(false),
-        }
     }
 
     async fn is_unchanged(&self, item: Item, stored: &Record, wanted: &KeyContents) -> Result<bool> {
@@ -221,24 +177,13 @@ impl Planner<'_> {
     }
 }
 
-fn covers(prefixes: &[&[u8]], key: &[u8]) -> bool {
-    prefixes.iter().any(|prefix| key.starts_with(prefix))
-}
-
-/// Which records a run of keys selects.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Selection {
-    Listed,
-    Others,
-}
-
-/// Returns the next of the `records` that `keys` selects.
-pub(super) fn next_write(records: &mut Runs, keys: &mut Run, selection: Selection) -> io::Result<Option<Record>> {
+/// Returns the next of the `records` whose key is not among the `skipped` ones.
+pub(super) fn next_write(records: &mut Runs, skipped: &mut Run) -> io::Result<Option<Record>> {
     while let Some(record) = records.pop()? {
-        while keys.key().is_some_and(|key| key < record.key.as_slice()) {
-            keys.pop()?;
+        while skipped.key().is_some_and(|key| key < record.key.as_slice()) {
+            skipped.pop()?;
         }
-        if (keys.key() == Some(&record.key)) == (selection == Selection::Listed) {
+        if skipped.key() != Some(&record.key) {
             return Ok(Some(record));
         }
     }

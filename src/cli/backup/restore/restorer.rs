@@ -5,13 +5,13 @@
 //! 3. Compare the keys with the backup. A failure up to here removes the marker again.
 //! 4. Delete later keys, because a schema needs an empty prefix.
 //! 5. Add the users and tokens, so that the keys are never unprotected.
-//! 6. Set the namespaces. Strong keys with siblings are imported while their prefix is still eventual. If necessary, force a
-//!    recovery, which raises the revisions above those of the old cluster, so that fencing tokens stay valid.
-//! 7. Import the other keys, and remove the marker.
+//! 6. Set the namespaces. If necessary, force a recovery, which raises the revisions above those of the old cluster, so
+//!    that fencing tokens stay valid.
+//! 7. Import the keys, and remove the marker.
 
 use super::access::Access;
 use super::namespaces::NamespaceChanges;
-use super::plan::{Comparison, Counts, Plan, Selection, next_write};
+use super::plan::{Comparison, Counts, Plan, next_write};
 use super::source::{LaterKeys, Source};
 use super::{credentials, removals};
 use crate::backup::manifest::{Manifest, send_json};
@@ -96,7 +96,7 @@ impl<'a> Restorer<'a> {
         ensure!(
             summary.is_complete(),
             "{summary}. The failed keys cannot hold their values from the backup. Everything else was restored. To read \
-             the siblings of strong keys or the values that counters have refused, restore the backup into a new cluster"
+             the other values, restore the backup into a new cluster"
         );
         Ok((counts, summary))
     }
@@ -110,14 +110,7 @@ impl<'a> Restorer<'a> {
     }
 
     async fn plan(&self, session: &Session) -> Result<Plan> {
-        let mut strong = Vec::new();
-        for namespace in &self.target.namespaces {
-            if namespace.is_strong() && !self.namespaces.removed.contains(&namespace.prefix) {
-                strong.push(namespace.prefix.as_bytes());
-            }
-        }
         let comparison = Comparison {
-            strong: &strong,
             source: self.source,
             quorum: if self.has_counters() { ReadQuorum::all() } else { ReadQuorum::default() },
             retyped: &self.namespaces.retyped,
@@ -127,7 +120,7 @@ impl<'a> Restorer<'a> {
         comparison.plan(session).await
     }
 
-    async fn write(&self, session: &Arc<Session>, Plan { counts, skipped, deletes, adopted }: Plan) -> Result<Summary> {
+    async fn write(&self, session: &Arc<Session>, Plan { counts, skipped, deletes }: Plan) -> Result<Summary> {
         let Source { manifest, records, .. } = self.source;
         let records = records()?;
         removals::remove(session, deletes, &self.namespaces.removed).await?;
@@ -143,18 +136,12 @@ impl<'a> Restorer<'a> {
             credentials::restore(session, manifest, &self.target, self.existing).await?;
         }
         let progress = ProgressBar::new(counts.created + counts.overwritten).with_finish(ProgressFinish::AndClear);
-        let mut with_siblings = Summary::default();
-        if adopted.key().is_some() {
-            self.namespaces.patches.without_strong().apply(session).await?;
-            with_siblings = import(session, (self.source.records)()?, adopted, Selection::Listed, &progress).await?;
-        }
         self.namespaces.patches.apply(session).await?;
         if self.needs_recovery {
             // A recovery loses nothing in a cluster whose quorums are intact.
             send_json(session, Method::POST, "/admin/recover", &RecoveryRequest { accept_data_loss: true }).await?;
         }
-        let mut summary = import(session, records, skipped, Selection::Others, &progress).await?;
-        summary.add(&with_siblings);
+        let summary = import(session, records, skipped, &progress).await?;
         marker::remove(session, &self.access.id).await?;
         Ok(summary)
     }
@@ -209,24 +196,22 @@ impl<'a> Restorer<'a> {
     }
 }
 
-/// Writes the `records` that `keys` selects. Fails if a repeat may write more.
+/// Writes the `records` whose keys are not `skipped`. Fails if a repeat may write more.
 async fn import(
     session: &Arc<Session>,
     mut records: Runs,
-    mut keys: Run,
-    selection: Selection,
+    mut skipped: Run,
     progress: &ProgressBar,
 ) -> Result<Summary> {
     let mut follows_part = false;
-    let lines =
-        std::iter::from_fn(|| next_write(&mut records, &mut keys, selection).transpose()).filter_map(|record| {
-            let Ok(record) = record else { return record.err().map(Err) };
-            // A deletion matters to an import only if it cancels the parts before it.
-            let is_needed = record.kind != RecordKind::Deletion || follows_part;
-            follows_part = record.kind == RecordKind::Part;
-            progress.inc(u64::from(record.kind == RecordKind::Values));
-            is_needed.then(|| Ok(record.line.into_bytes()))
-        });
+    let lines = std::iter::from_fn(|| next_write(&mut records, &mut skipped).transpose()).filter_map(|record| {
+        let Ok(record) = record else { return record.err().map(Err) };
+        // A deletion matters to an import only if it cancels the parts before it.
+        let is_needed = record.kind != RecordKind::Deletion || follows_part;
+        follows_part = record.kind == RecordKind::Part;
+        progress.inc(u64::from(record.kind == RecordKind::Values));
+        is_needed.then(|| Ok(record.line.into_bytes()))
+    });
     let summary = import_lines(session, lines, &mut Escaped(io::stderr())).await?;
     ensure!(!summary.has_retryable_failures(), "{summary}");
     Ok(summary)

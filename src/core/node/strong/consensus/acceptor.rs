@@ -185,7 +185,7 @@ pub(crate) fn on_key_loaded(
 
 fn key_report(register: &Register, key: &Key) -> KeyReport {
     KeyReport {
-        change: register.pending.get(key).and_then(|write| write.change.clone()),
+        change: register.pending.get(key).filter(|write| write.supersedes_all()).and_then(|write| write.change.clone()),
         lock: register.locks.get(key).filter(|lock| lock.writes > 0).copied(),
         irrelevant: register.revisions_irrelevant_to(key),
         stored: None,

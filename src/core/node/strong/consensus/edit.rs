@@ -8,16 +8,18 @@ use super::lock_guard::check_change;
 use super::recorder::{Recorder, earlier_writer};
 use super::update::Evaluation;
 use crate::control::View;
+use crate::node::coordinator::check_siblings;
 use crate::replication::{
     Comparison, Condition, Idempotency, KeyOperation, KeyUpdate, NewContent, Options, Outcome, RecordStep, Step,
     StepResult, StrongOutcome, Transaction, TransactionError, WriteResult,
 };
-use dunlin_model::base::{Key, KeyPrefix, Shares, WallTime};
+use dunlin_model::base::{HybridTime, Key, KeyPrefix, Shares, WallTime};
 use dunlin_model::causal::{Actor, DotSet, Filled, Version};
 use dunlin_model::register::{
     ADOPTED_REVISION, Attempt, Author, Decision, KeyChange, KeyLock, MAX_RESULT_BYTES, PrefixLock, Receipt, Receipts,
     Register, StepId, TransactionRecord, are_several, decided_keys, revision_at, revision_dot, revisions_up_to,
 };
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -163,10 +165,7 @@ impl Edit {
     /// Returns the key's value. An expired value is deleted first, because a node with a slower clock could otherwise
     /// return it later (strong-expiry rule). A locked value does not expire until it is released.
     fn value_of(&mut self, key: &Key) -> Option<Version> {
-        let version = match self.register.pending.get(key).and_then(|write| write.change.as_ref()) {
-            Some(change) => change.version(),
-            None => sole_value(self.loaded.get(key)?, self.wall).ok().flatten(),
-        }?;
+        let version = sole_value(&*self.current(key)?, self.wall).ok().flatten()?;
         if has_expired(&version, self.wall) && !self.register.locks.contains_key(key) {
             let revision = self.next_revision();
             if let Some(history) = self.view.history_of(key) {
@@ -180,9 +179,16 @@ impl Edit {
 
     /// Returns the values of a strong key that has several (adoption rule).
     fn siblings_of(&self, key: &Key) -> Option<Box<Filled>> {
-        let state = self.loaded.get(key).filter(|state| state.versions.len() > 1)?;
-        let is_replaced = self.register.pending.get(key).is_some_and(|write| write.change.is_some());
-        sole_value(state, self.wall).err().filter(|_| !is_replaced)
+        sole_value(&*self.current(key)?, self.wall).err()
+    }
+
+    /// Returns the state of a strong key, including its pending write.
+    fn current(&self, key: &Key) -> Option<Cow<'_, Filled>> {
+        match self.register.pending.get(key).filter(|write| write.change.is_some()) {
+            None => self.loaded.get(key).map(Cow::Borrowed),
+            Some(write) if write.supersedes_all() => Some(Cow::Owned(write.state())),
+            Some(write) => Some(Cow::Owned(write.state().merge(self.loaded.get(key)?))),
+        }
     }
 
     /// Skips the revisions that a key which `step` may write could have had in its old partition (revision-floor rule),
@@ -226,10 +232,7 @@ impl Edit {
     /// Adds a client's write, and records it if its key has a history.
     fn add_write(&mut self, key: Key, change: KeyChange, author: Option<&Author>) {
         if let Some(history) = self.view.history_of(&key) {
-            let previous = match self.register.pending.get(&key).and_then(|write| write.change.as_ref()) {
-                Some(pending) => pending.version(),
-                None => self.loaded.get(&key).and_then(|state| newest_value(state, self.wall)),
-            };
+            let previous = self.current(&key).and_then(|state| newest_value(&state, self.wall));
             self.recorder.on_write(history, &key, previous, &change, author);
         }
         self.add_pending(key, change.revision, Some(KeyChange::new(change.revision, change.content)));
@@ -320,6 +323,10 @@ impl Edit {
         }
         let acks = self.register.head.quorum();
         let replicas = self.register.head.voters.len();
+        if let (Condition::AsSibling, Some(content)) = (&condition, &content) {
+            let Some(outcome) = self.add_sibling(key, content.clone()) else { return StepResult::Done };
+            return StepResult::Written(outcome.with_copies(acks, replicas));
+        }
         if let Some(siblings) = self.siblings_of(&key) {
             let operation = content.map_or(KeyOperation::Delete, KeyOperation::Put);
             let update = KeyUpdate::new(key, operation, condition, &Options::default());
@@ -341,6 +348,31 @@ impl Edit {
         let written = write_result(before.as_ref(), &change, self.wall);
         self.add_write(key, change, author);
         StepResult::Written(Outcome::Written(WriteResult { acks, replicas, ..written }))
+    }
+
+    /// Adds a value that is older than all others of its key (sibling rule). Returns `None` while the key has a pending change,
+    /// because a register has only one of each key.
+    fn add_sibling(&mut self, key: Key, content: NewContent) -> Option<Outcome> {
+        if self.register.pending.get(&key).is_some_and(|write| write.change.is_some()) {
+            return None;
+        }
+        let state = self.loaded.get(&key)?;
+        let Some(newest) = newest_value(state, self.wall) else {
+            return Some(Outcome::PreconditionFailed { live_hash: state.live_hash() });
+        };
+        let checked = check_change(&self.view, &key, Some(&newest), None).map_err(Into::into);
+        if let Err(failure) = checked.and_then(|()| check_siblings(Some(&content), state, &DotSet::EMPTY)) {
+            return Some(Outcome::Failed(failure));
+        }
+        let oldest = state.versions.iter().map(|version| version.content.written_at).min()?;
+        let content = content.stamp(HybridTime(oldest.0.saturating_sub(1)), self.wall, None);
+        let change = KeyChange::new(self.next_revision(), Some(Arc::new(content)));
+        let written = write_result(Some(&newest), &change, self.wall);
+        let write = self.register.pending.entry(key).or_default();
+        write.context = revision_dot(change.revision).into();
+        write.dots.union(&write.context);
+        write.change = Some(change);
+        Some(Outcome::Written(written))
     }
 
     fn execute(&mut self, transaction: &Transaction) -> StepResult {

@@ -154,7 +154,8 @@ fn describe(id: u64, register: &Register, prefix: &[u8], wall: WallTime) -> Step
         let Some(change) = &write.change else { continue };
         let version = change.version();
         bytes += change.bytes();
-        if bytes > MAX_PENDING_BYTES || version.as_ref().is_some_and(|version| has_expired(version, wall)) {
+        let is_expired = version.as_ref().is_some_and(|version| has_expired(version, wall));
+        if bytes > MAX_PENDING_BYTES || is_expired || !write.supersedes_all() {
             hold.unstored.push(key.clone());
         } else {
             hold.states.push((key.clone(), Outcome::Read(read_result(version))));

@@ -133,11 +133,11 @@ pub(super) async fn load(
     known: Option<Filled>,
     deadline: Time,
 ) -> Result<Filled, LoadError> {
-    let pending = register.pending.get(key).filter(|write| write.change.is_some()).map(PendingWrite::state);
+    let pending = register.pending.get(key).filter(|write| write.change.is_some());
     let is_known = known.is_some();
     let mut merged = match (known, pending) {
-        (None, Some(pending)) => return Ok(pending),
-        (known, pending) => pending.iter().fold(known.unwrap_or_default(), Filled::merge),
+        (None, Some(pending)) if pending.supersedes_all() => return Ok(pending.state()),
+        (known, pending) => pending.map(PendingWrite::state).iter().fold(known.unwrap_or_default(), Filled::merge),
     };
     let irrelevant = register.revisions_irrelevant_to(key);
     let revision = register.head.revision;

@@ -90,6 +90,9 @@ impl Coordinator {
             Operation::Counter(_) | Operation::Write { seen: Some(_), condition: Condition::Always, .. } => {
                 return Err(Failure::NotReady);
             }
+            Operation::Write { content, condition: Condition::AsSibling, .. } if command.idempotency.is_none() => {
+                return add_sibling(request, &command, content).boxed().await.map_err(as_write_failure);
+            }
             Operation::Write { content, condition, .. } if command.idempotency.is_none() => {
                 let written = write_in_step(request, &command, content, condition).await.map_err(as_write_failure)?;
                 if let StepResult::Written(outcome) = written {
@@ -359,6 +362,22 @@ async fn write_in_step(
         request.step_past_locks(key, step).boxed().await
     } else {
         request.step_past_prefixes(request.partition_of(key), step).await
+    }
+}
+
+/// Repeats the step until the key's earlier write is stored (sibling rule).
+async fn add_sibling(
+    request: &Request,
+    command: &KeyRequest,
+    content: &Option<NewContent>,
+) -> Result<Outcome, Failure> {
+    let mut retry = 0;
+    loop {
+        match write_in_step(request, command, content, &Condition::AsSibling).await? {
+            StepResult::Written(outcome) => return Ok(outcome),
+            _ if request.pause_for_retry(retry).await => retry += 1,
+            _ => return Err(TransactionError::Contended.into()),
+        }
     }
 }
 
