@@ -29,7 +29,7 @@ pub const AUTOMATIC_KEY_PREFIX: &str = "auto:";
 pub const NEXT: HeaderName = HeaderName::from_static("dunlin-next");
 /// The name of the node that sent the response.
 pub const NODE: HeaderName = HeaderName::from_static("dunlin-node");
-/// Preferences of the client (RFC 7240), of which nodes know [`READ_RESTORES`].
+/// Preferences of the client (RFC 7240), of which nodes know [`READ_RESTORES`] and [`RESTORE`].
 pub const PREFER: HeaderName = HeaderName::from_static("prefer");
 /// The revision of a strong key.
 pub const REVISION: HeaderName = HeaderName::from_static("dunlin-revision");
@@ -44,6 +44,9 @@ pub const TYPE: HeaderName = HeaderName::from_static("dunlin-type");
 
 /// The value of [`PREFER`] with which an admin can read the keys of an unfinished restore.
 pub const READ_RESTORES: &str = "dunlin-read-restores";
+
+/// The value of [`PREFER`] with which an admin's writes are exempt from quotas, like those of a restore.
+pub const RESTORE: &str = "dunlin-restore";
 
 /// The prefix of the headers that carry user metadata.
 pub const META_PREFIX: &str = "dunlin-meta-";

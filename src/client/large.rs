@@ -150,7 +150,17 @@ impl Upload {
 
     /// Stores or replaces part `number` (1 to 10,000). Parts may be sent in any order and concurrently.
     pub async fn put_part(&self, number: u32, bytes: impl Into<Bytes>) -> Result<(), RequestError> {
-        self.cluster.send(self.request(Method::PUT, &format!("/{number}")).body(bytes)).await.map(drop)
+        self.put_part_with(number, bytes, |request| request).await
+    }
+
+    /// Like [`Self::put_part`], but `adapt` can add headers to the request.
+    pub async fn put_part_with(
+        &self,
+        number: u32,
+        bytes: impl Into<Bytes>,
+        adapt: impl FnOnce(Request) -> Request,
+    ) -> Result<(), RequestError> {
+        self.cluster.send(adapt(self.request(Method::PUT, &format!("/{number}")).body(bytes))).await.map(drop)
     }
 
     /// Joins the parts and writes the value. `customize` can add a context, a condition or query parameters, as for a

@@ -6,7 +6,7 @@ use super::export::failed;
 use super::input::open::{InputArgs, Records};
 use super::input::record::{Location, NewValue, Record};
 use super::kv::{Exit, Output};
-use super::namespaces::{self, NAMESPACES_FIELD};
+use super::namespaces::{Imported, NAMESPACES_FIELD};
 use super::parts::{KeyParts, missing_part};
 use super::replace::{ReplaceError, Replaced, replace};
 use super::session::{ClusterArgs, Session};
@@ -15,7 +15,7 @@ use clap::Args;
 use dunlin_model::base::shortened_key;
 use serde::Serialize;
 use serde_json::Value;
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -103,7 +103,10 @@ struct FinishedWrite {
 
 /// The writes in flight, and the outcomes so far.
 struct Importer<'a> {
-    session: &'a Arc<Session>,
+    /// The session for the current key: `ordinary` or `restoring`.
+    session: Arc<Session>,
+    ordinary: Arc<Session>,
+    restoring: Arc<Session>,
     /// Each task writes a batch, or one key that no batch takes.
     writes: JoinSet<Vec<FinishedWrite>>,
     /// The batch that is being filled, and where each of its keys comes from.
@@ -114,8 +117,7 @@ struct Importer<'a> {
     /// The part lines whose key line has not been read yet, with the location of the first.
     parts: Option<(Location, KeyParts)>,
     ignores_namespaces: bool,
-    /// The namespaces that have been applied. Each line repeats those of its key.
-    applied_namespaces: HashSet<Value>,
+    namespaces: Imported,
     /// The earliest record that failed because the cluster took no more writes.
     stopped_at: Option<Location>,
     summary: Summary,
@@ -134,7 +136,7 @@ pub(super) async fn import(args: &ImportArgs, mut output: Output<'_>) -> io::Res
         Err(error) => return failed(&mut output, error),
     };
     let mut importer =
-        Importer { ignores_namespaces: args.ignore_namespaces, ..Importer::new(&session, output.stderr) };
+        Importer { ignores_namespaces: args.ignore_namespaces, ..Importer::new(&session, output.stderr)? };
     importer.add_all(records).await?;
     importer.finish().await?;
     let Importer { summary, stopped_at, .. } = importer;
@@ -154,7 +156,7 @@ pub(crate) async fn import_lines(
     lines: impl Iterator<Item = io::Result<Vec<u8>>>,
     stderr: &mut dyn Write,
 ) -> io::Result<Summary> {
-    let mut importer = Importer::new(session, stderr);
+    let mut importer = Importer::new(session, stderr)?;
     for (number, line) in (1..).zip(lines) {
         let line = line?;
         if line.trim_ascii().is_empty() {
@@ -170,21 +172,23 @@ pub(crate) async fn import_lines(
 }
 
 impl<'a> Importer<'a> {
-    fn new(session: &'a Arc<Session>, stderr: &'a mut dyn Write) -> Self {
-        Importer {
-            session,
+    fn new(session: &Arc<Session>, stderr: &'a mut dyn Write) -> io::Result<Self> {
+        Ok(Importer {
+            session: Arc::clone(session),
+            ordinary: Arc::clone(session),
+            restoring: Arc::new(session.restoring().map_err(io::Error::other)?),
             writes: JoinSet::new(),
             batch: Default::default(),
             write_kinds: None,
             keys_in_flight: BTreeSet::new(),
             parts: None,
             ignores_namespaces: false,
-            applied_namespaces: HashSet::new(),
+            namespaces: Imported::default(),
             stopped_at: None,
             summary: Summary::default(),
             problems: 0,
             stderr,
-        }
+        })
     }
 
     /// Reads `records` on another thread, so that a slow pipe does not stall the requests in flight.
@@ -250,15 +254,12 @@ impl<'a> Importer<'a> {
         };
         if let Some(exported) = line.get_mut(NAMESPACES_FIELD).map(Value::take)
             && !self.ignores_namespaces
-            && !exported.as_array().is_some_and(|all| all.iter().all(|each| self.applied_namespaces.contains(each)))
+            && !self.namespaces.has(&exported)
         {
             // The earlier keys must be written under the earlier settings.
             self.finish_writes().await?;
             self.write_kinds = None;
-            self.applied_namespaces.extend(exported.as_array().into_iter().flatten().cloned());
-            if let Err(error) =
-                async { namespaces::import(self.session, serde_json::from_value(exported)?).await }.await
-            {
+            if let Err(error) = self.namespaces.apply(&self.ordinary, exported).await {
                 self.summary.failed += 1;
                 self.summary.stopped = Some(escape::line(format!(
                     "cannot apply the namespaces of the export: {error}. Let an admin set them, or pass --ignore-namespaces to \
@@ -267,22 +268,36 @@ impl<'a> Importer<'a> {
                 return Ok(());
             }
         }
-        match Line::from_json(line) {
-            Ok(Line::Part(part)) => self.add_part(location, part).await,
-            Ok(Line::Entry(entry)) => {
+        let line = match Line::from_json(line) {
+            Ok(line) => line,
+            Err(error) => return self.reject(&location, &error),
+        };
+        let session = if self.namespaces.has_fitted(line.key()) { &self.restoring } else { &self.ordinary };
+        self.continue_with(Arc::clone(session)).await?;
+        match line {
+            Line::Part(part) => self.add_part(location, part).await,
+            Line::Entry(entry) => {
                 let parts = match self.take_parts(&entry.key).await? {
                     Some((_, parts)) => parts,
                     None => KeyParts::new(entry.key.clone()),
                 };
                 self.start(location, entry, parts).await
             }
-            Err(error) => self.reject(&location, &error),
         }
     }
 
+    async fn continue_with(&mut self, session: Arc<Session>) -> io::Result<()> {
+        if !Arc::ptr_eq(&self.session, &session) {
+            self.send_batch().await?;
+            self.session = session;
+        }
+        Ok(())
+    }
+
     async fn add_value(&mut self, location: Location, value: NewValue) -> io::Result<()> {
+        self.continue_with(Arc::clone(&self.ordinary)).await?;
         let mut parts = KeyParts::new(value.key.clone());
-        match parts.add_value(self.session, value).await {
+        match parts.add_value(&self.session, value).await {
             Ok(entry) => self.start(location, entry, parts).await,
             Err(error) => {
                 self.count(location, parts.key(), Err(error))?;
@@ -296,7 +311,7 @@ impl<'a> Importer<'a> {
     async fn add_part(&mut self, location: Location, part: Part) -> io::Result<()> {
         let earlier = self.take_parts(&part.key).await?;
         let (first, mut parts) = earlier.unwrap_or_else(|| (location, KeyParts::new(part.key.clone())));
-        parts.add(self.session, part).await;
+        parts.add(&self.session, part).await;
         self.parts = Some((first, parts));
         Ok(())
     }
@@ -340,7 +355,7 @@ impl<'a> Importer<'a> {
             return self.add_to_batch(location, entry).await;
         }
         self.keys_in_flight.insert(entry.key.clone());
-        let session = Arc::clone(self.session);
+        let session = Arc::clone(&self.session);
         self.writes.spawn(async move {
             let outcome = async {
                 attached?;
@@ -372,7 +387,7 @@ impl<'a> Importer<'a> {
         {
             return Ok(kinds.of(key));
         }
-        let kinds = WriteKinds::fetch(self.session).await?;
+        let kinds = WriteKinds::fetch(&self.session).await?;
         Ok(self.write_kinds.insert((kinds, Instant::now())).0.of(key))
     }
 
@@ -388,7 +403,7 @@ impl<'a> Importer<'a> {
             return Ok(());
         }
         self.keys_in_flight.extend(batch.keys().cloned());
-        let session = Arc::clone(self.session);
+        let session = Arc::clone(&self.session);
         self.writes.spawn(async move {
             let outcomes = batch.write(&session).await.into_iter().zip(sources);
             outcomes.map(|((key, outcome), location)| FinishedWrite { location, key, outcome }).collect()

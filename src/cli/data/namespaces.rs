@@ -10,7 +10,7 @@ use dunlin_model::ring::PartitionRule;
 use dunlin_runtime::maintenance::restore::Existing;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 /// The field of an export's line that has the namespaces of its key. In the first line, it has all namespaces.
 pub(super) const NAMESPACES_FIELD: &str = "namespaces";
@@ -45,6 +45,10 @@ impl Namespace {
 
     pub(crate) fn is_counter(&self) -> bool {
         self.settings.get("type").is_some_and(|name| name == "counter")
+    }
+
+    fn has_quota(&self) -> bool {
+        self.settings.contains_key("max_bytes")
     }
 
     pub(crate) fn partition_rule(&self) -> Option<PartitionRule> {
@@ -127,9 +131,45 @@ pub(super) async fn readable(session: &Session) -> Result<Vec<Namespace>> {
     Ok(response.parse::<NamespaceList>()?.namespaces)
 }
 
+/// The namespaces that an import has taken from the lines of an export.
+#[derive(Default)]
+pub(super) struct Imported {
+    /// Each line repeats those of its key.
+    applied: HashSet<Value>,
+    /// The prefixes that have a quota in the cluster, each with whether the export has the same.
+    quotas: BTreeMap<KeyPrefix, bool>,
+}
+
+impl Imported {
+    /// Returns whether the `exported` namespaces of a line need no [`Self::apply`].
+    pub(super) fn has(&self, exported: &Value) -> bool {
+        exported.as_array().is_some_and(|all| all.iter().all(|each| self.applied.contains(each)))
+    }
+
+    pub(super) async fn apply(&mut self, session: &Session, exported: Value) -> Result<()> {
+        self.applied.extend(exported.as_array().into_iter().flatten().cloned());
+        let exported: Vec<Namespace> = serde_json::from_value(exported)?;
+        for namespace in exported.iter().filter(|namespace| namespace.has_quota()) {
+            self.quotas.insert(namespace.prefix.clone(), true);
+        }
+        import(session, exported).await?;
+        for namespace in readable(session).await?.into_iter().filter(Namespace::has_quota) {
+            self.quotas.entry(namespace.prefix).or_insert(false);
+        }
+        Ok(())
+    }
+
+    /// Returns whether `key` has quotas, and was stored under all of them before. It must then fit again, although a
+    /// namespace can exceed its quota, and a history stores each imported value twice.
+    pub(super) fn has_fitted(&self, key: &[u8]) -> bool {
+        let mut covering = self.quotas.iter().filter(|(prefix, _)| key.starts_with(prefix.as_bytes())).peekable();
+        covering.peek().is_some() && covering.all(|(_, is_exported)| *is_exported)
+    }
+}
+
 /// Gives the cluster those settings of the `exported` namespaces that it lacks. Fails without a change if that would
 /// replace a setting, or apply to existing keys.
-pub(super) async fn import(session: &Session, mut exported: Vec<Namespace>) -> Result<()> {
+async fn import(session: &Session, mut exported: Vec<Namespace>) -> Result<()> {
     let replicas = session.status().await?.replicas;
     let mut present: BTreeMap<_, _> =
         readable(session).await?.into_iter().map(|namespace| (namespace.prefix, namespace.settings)).collect();

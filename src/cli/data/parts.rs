@@ -82,8 +82,8 @@ impl KeyParts {
             let mut options = part.options;
             let exported = take_exported_metadata(&mut options.metadata);
             let with_metadata = |request: Request| match &exported {
-                Some(exported) => request.header(EXPORTED_METADATA, exported),
-                None => request,
+                Some(exported) => session.with_exemption(request).header(EXPORTED_METADATA, exported),
+                None => session.with_exemption(request),
             };
             let upload = Upload::begin_with(cluster, &self.key, &options, with_metadata).await.map_err(classify)?;
             if let Some(earlier) = self.values.insert(part.sibling, PartialValue { upload, parts: 0, size: 0 }) {
@@ -95,7 +95,11 @@ impl KeyParts {
         let value = value.ok_or_else(missing_part)?;
         value.parts += 1;
         value.size += part.bytes.len() as u64;
-        value.upload.put_part(value.parts, part.bytes).await.map_err(classify)
+        value
+            .upload
+            .put_part_with(value.parts, part.bytes, |request| session.with_exemption(request))
+            .await
+            .map_err(classify)
     }
 
     /// Gives each large value of `entry` its upload. Fails unless all of its parts were stored.

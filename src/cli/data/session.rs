@@ -49,6 +49,8 @@ pub(crate) struct Session {
     timeout: Option<String>,
     /// Whether reads include the keys of unfinished restores.
     reads_restores: bool,
+    /// Whether writes ask to be exempt from quotas.
+    restores: bool,
     /// Until a request has succeeded, a connection failure probably means a wrong URL and is not retried.
     has_succeeded: AtomicBool,
     retry_warning: RetryWarning,
@@ -93,6 +95,7 @@ impl Session {
             cluster_time: OnceCell::new(),
             timeout,
             reads_restores: false,
+            restores: false,
             has_succeeded: AtomicBool::new(false),
             retry_warning: RetryWarning::default(),
         })
@@ -116,6 +119,16 @@ impl Session {
     /// Lets the session of an admin read the keys of unfinished restores.
     pub(crate) fn reading_restores(self) -> Session {
         Session { reads_restores: true, ..self }
+    }
+
+    /// Returns a session whose writes are exempt from quotas, if it is an admin's.
+    pub(super) fn restoring(&self) -> Result<Session> {
+        Ok(Session { restores: true, ..self.with_connection(self.connection.clone())? })
+    }
+
+    /// Adds the exemption of a [restoring](Self::restoring) session to a write.
+    pub(super) fn with_exemption(&self, request: Request) -> Request {
+        if self.restores { request.header(header::PREFER, header::RESTORE) } else { request }
     }
 
     /// Returns a secret that cannot be computed without both `seed` and the credentials of this session.
@@ -183,7 +196,7 @@ impl Session {
         let mut attempts = 0;
         loop {
             let has_succeeded = self.has_succeeded.load(Ordering::Relaxed);
-            let failure = match self.nodes.send(request()).await {
+            let failure = match self.nodes.send(self.with_exemption(request())).await {
                 Ok(response) if response.status == StatusCode::UNAUTHORIZED => {
                     bail!(Unauthorized(describe_problem(&response)))
                 }

@@ -11,7 +11,7 @@ use crate::protocol::response::{self, Response};
 use crate::state::HttpState;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use dunlin_api::header::{CLUSTER, PREFER, READ_RESTORES};
+use dunlin_api::header::{CLUSTER, PREFER, READ_RESTORES, RESTORE};
 use dunlin_api::{Code, Role};
 use dunlin_model::base::Tenant;
 use dunlin_runtime::fairness::set_tenant;
@@ -47,9 +47,11 @@ async fn decide(state: &HttpState, endpoint: &Endpoint, head: &Parts, peer: &Pee
     match authenticate(state, head, peer).await {
         Ok(caller) => {
             let allowed = authorize(state, endpoint, head, &caller).map_err(Problem::from);
-            if endpoint.role == Role::Read && head.headers.first(PREFER).is_some_and(|value| value == READ_RESTORES) {
-                return (caller.reading_restores(), allowed);
-            }
+            let caller = match (endpoint.role, head.headers.first(PREFER)) {
+                (Role::Read, Some(preference)) if preference == READ_RESTORES => caller.reading_restores(),
+                (Role::Read | Role::Write, Some(preference)) if preference == RESTORE => caller.restoring(),
+                _ => caller,
+            };
             (caller, allowed)
         }
         Err(problem) => (Caller::Unauthenticated, Err(problem)),

@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The content type under which the changes of a restore are stored.
+const RESTORED_TYPE: &str = "restored";
+
 /// The request that has made a change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Author {
@@ -14,6 +17,9 @@ pub struct Author {
     pub caller: Arc<str>,
     /// A random id, which all writes of a transaction share.
     pub transaction: u64,
+    /// Whether the request is part of a restore. Requires cluster version 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restore: bool,
 }
 
 /// The cause of a change.
@@ -84,6 +90,17 @@ pub struct HistoryLog {
 }
 
 impl Change {
+    /// Returns the content type under which the change is stored.
+    pub fn stored_type(&self) -> &'static str {
+        if self.author.as_ref().is_some_and(|author| author.is_restore) { RESTORED_TYPE } else { "" }
+    }
+
+    /// Returns whether `content` is a change that a restore has made. It counts toward no quota, which would otherwise be
+    /// full until the change expires.
+    pub fn is_restored(key: &Key, content: &Content) -> bool {
+        content.content_type == RESTORED_TYPE && History::id_in(key).is_some()
+    }
+
     /// Removes the bytes of the previous value if they equal the new ones, as after a touch.
     pub fn share_value(&mut self) {
         if let (Some(value), Some(previous)) = (&self.value, &mut self.previous)

@@ -29,8 +29,16 @@ pub struct Principal {
     /// Derived from `credential` once, because a request uses them many times.
     name: String,
     tenant: Tenant,
+    privilege: Option<Privilege>,
+}
+
+/// What an admin can request beyond the ordinary access to keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Privilege {
     /// See [`Caller::reading_restores`].
-    reads_restores: bool,
+    ReadRestores,
+    /// See [`Caller::restoring`].
+    Restore,
 }
 
 /// Whether the rules that authenticated a caller are up to date.
@@ -102,34 +110,37 @@ impl Caller {
     pub(super) fn authenticated(credential: Credential, grants: Vec<Grant>, freshness: RulesFreshness) -> Caller {
         let name = credential.name();
         let tenant = Tenant::named(&name);
-        Caller::Authenticated(Arc::new(Principal {
-            grants,
-            freshness,
-            credential,
-            name,
-            tenant,
-            reads_restores: false,
-        }))
+        Caller::Authenticated(Arc::new(Principal { grants, freshness, credential, name, tenant, privilege: None }))
     }
 
     /// Turns an admin into a caller that can only read, but also the keys of unfinished restores. Others are unchanged.
     #[must_use]
     pub fn reading_restores(self) -> Caller {
+        self.with_privilege(Privilege::ReadRestores, Role::Read)
+    }
+
+    /// Makes the writes of an admin exempt from quotas. Other callers are unchanged.
+    #[must_use]
+    pub fn restoring(self) -> Caller {
+        self.with_privilege(Privilege::Restore, Role::Admin)
+    }
+
+    fn with_privilege(self, privilege: Privilege, role: Role) -> Caller {
         if self.authorize(Role::Admin, b"").is_err() {
             return self;
         }
         Caller::Authenticated(Arc::new(Principal {
-            grants: vec![Grant { role: Role::Read, prefix: KeyPrefix::default() }],
+            grants: vec![Grant { role, prefix: KeyPrefix::default() }],
             freshness: self.freshness().unwrap_or(RulesFreshness::Saved),
             credential: self.credential().clone(),
             name: self.name().to_owned(),
             tenant: self.tenant(),
-            reads_restores: true,
+            privilege: Some(privilege),
         }))
     }
 
-    pub(super) fn reads_restores(&self) -> bool {
-        matches!(self, Caller::Authenticated(principal) if principal.reads_restores)
+    pub(super) fn has_privilege(&self, privilege: Privilege) -> bool {
+        matches!(self, Caller::Authenticated(principal) if principal.privilege == Some(privilege))
     }
 
     /// Checks that the caller has `role` for all keys that start with `prefix`. Pass an empty prefix for an operation

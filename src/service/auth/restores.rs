@@ -5,7 +5,7 @@
 //!
 //! A restore that ends leaves a record of its prefix, which outdates the idempotency records of those keys.
 
-use super::caller::{AccessDenied, Caller};
+use super::caller::{AccessDenied, Caller, Privilege};
 use super::credential::Credential;
 use dunlin_api::{RestoreMarker, Timestamp, UnfinishedRestore};
 use dunlin_model::base::{Grantee, Key, KeyPrefix};
@@ -158,7 +158,7 @@ impl Restores {
     fn check(&self, caller: &Caller, is_affected: impl Fn(&[u8]) -> bool) -> Result<(), AccessDenied> {
         for (id, marker) in self.markers.iter().filter(|(_, marker)| is_affected(marker.prefix.as_bytes())) {
             let is_own = self.marker_of(caller.credential()).is_some_and(|(own, _)| own == id);
-            if !is_own && !caller.reads_restores() {
+            if !is_own && !caller.has_privilege(Privilege::ReadRestores) {
                 return Err(AccessDenied::Restoring(marker.prefix.clone()));
             }
         }
@@ -195,6 +195,12 @@ impl Restores {
     /// Returns whether `credential` is the token of one of these restores.
     pub fn has_token(&self, credential: &Credential) -> bool {
         self.marker_of(credential).is_some()
+    }
+
+    /// Returns whether `caller` writes data that a cluster has held before. That can be more than a quota, and must still
+    /// be restored completely.
+    pub(crate) fn is_restoring(&self, caller: &Caller) -> bool {
+        caller.has_privilege(Privilege::Restore) || self.has_token(caller.credential())
     }
 
     pub(super) fn token_hash(&self, credential: &Credential) -> Option<blake3::Hash> {

@@ -282,7 +282,9 @@ impl<'a, 'c> Preparation<'a, 'c> {
     }
 
     fn new_author(&self) -> Author {
-        Author { caller: self.caller.name().into(), transaction: rand::random() }
+        let is_restore =
+            self.service.authenticator().rules().restores.is_restoring(self.caller) && self.has_version_6();
+        Author { caller: self.caller.name().into(), transaction: rand::random(), is_restore }
     }
 }
 

@@ -258,8 +258,7 @@ impl Quotas {
     fn bytes_by_quota(&self, caller: &Caller, writes: &[(&Key, usize)]) -> BTreeMap<(KeyPrefix, u64), u64> {
         let rules = self.authenticator.rules();
         let mut totals = BTreeMap::new();
-        // A backup can hold more than the quota, and must still be restored completely.
-        if !rules.has_quotas || rules.restores.has_token(caller.credential()) {
+        if !rules.has_quotas || rules.restores.is_restoring(caller) {
             return totals;
         }
         for (key, bytes) in writes {

@@ -7,6 +7,7 @@ use crate::format::sealed::{KeyFileStamp, SealedSegment};
 use crate::key_file::{EntryKind, KeyEntry, KeyRun, Summary};
 use crate::{Body, Record, RecordLocation, Sequence};
 use dunlin_model::causal::{Object, entry_hash, is_deleted};
+use dunlin_model::register::Change;
 
 /// A summary of an unsealed segment's records, with everything needed to seal it.
 #[derive(Debug)]
@@ -85,7 +86,8 @@ fn entry_of(sequence: Sequence, record: &Record, location: RecordLocation) -> Op
         Body::Complete | Body::Reset { .. } | Body::Drop | Body::Vote(_) => return None,
     };
     let RecordLocation { offset, length, .. } = location;
-    let sizes = record.body.versions().iter().map(|version| version.content.total_bytes());
+    let counted = record.body.versions().iter().filter(|version| !Change::is_restored(key, &version.content));
+    let sizes = counted.map(|version| version.content.total_bytes());
     let content_bytes = if is_deleted(record.body.versions()) { 0 } else { sizes.fold(0, u64::saturating_add).max(1) };
     Some(KeyEntry {
         partition: record.partition,

@@ -6,6 +6,7 @@ use crate::support::commands::{
 use crate::support::guide::run_examples;
 use crate::support::manual_cluster::{make_strong, single_node};
 use crate::support::process::{dunlin, wait_for};
+use crate::support::requests::with_header;
 use dunlin_client::{Method, Request};
 use serde_json::json;
 use std::fs;
@@ -87,6 +88,30 @@ fn import_reproduces_a_conflict_between_equal_values() {
     let conflict = node.send(Request::get(b"k"));
     assert_eq!(conflict.status, 409);
     assert_eq!(conflict.json().unwrap()["siblings"].as_array().unwrap().len(), 4);
+}
+
+#[test]
+fn export_of_a_full_namespace_is_exempt_from_only_its_own_quota() {
+    let (cluster, from) = single_node(&[]);
+    (0..20).for_each(|number| send(&from, Request::put(format!("t/a/{number}").as_bytes(), "x".repeat(1000))));
+    send(&from, Request::put(b"t/a/large", "x".repeat(3 << 19)));
+    set_namespace(&from, "t/a/", r#"{"max_bytes":5000}"#);
+    let file = path(&cluster, "export");
+    fs::write(&file, exported(&["--url", &from.url()])).unwrap();
+
+    let (_target, into) = single_node(&[]);
+    let import = ["import", &file, "--url", &into.url()];
+    set_namespace(&into, "t/", r#"{"max_bytes":6000}"#);
+    fails(&import, "quota");
+    set_namespace(&into, "t/", "{}");
+    succeeds(&import);
+    assert_eq!(contents(&["--url", &into.url()]), contents(&["--url", &from.url()]));
+
+    let admin = succeeds(&["token", "create", "--role", "admin", "--url", &into.url()]);
+    let writer = succeeds(&["token", "create", "--role", "write", "--token", admin.trim(), "--url", &into.url()]);
+    succeeds(&[&import[..], &["--token", admin.trim()]].concat());
+    let too_large = with_header(Request::put(b"t/a/more", "x".repeat(6000)), "prefer", "dunlin-restore");
+    assert_eq!(into.send(with_header(too_large, "authorization", &format!("Bearer {}", writer.trim()))).status, 507);
 }
 
 #[test]

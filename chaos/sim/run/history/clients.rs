@@ -70,15 +70,18 @@ impl HistoryWorkload {
         let puts = writes.iter().map(|(key, content)| (key.clone(), content.is_some())).collect();
         self.sent.borrow_mut().push(Sent { start: cluster.now(), end: None, puts, written: Written::Unknown });
         let keys = Vec::from_iter(writes.keys().cloned());
-        let (name, written) = match send(&node, writes, Author { caller: "writer".into(), transaction: id }).await {
-            Outcome::Failed(Failure::NotReady) if node.has_exited() => ("unknown", Written::Unknown),
-            Outcome::Failed(failure) if !failure.nothing_written() => ("unknown", Written::Unknown),
-            Outcome::Written(result) => ("acknowledged", Written::with_results(keys, vec![Outcome::Written(result)])),
-            Outcome::Strong(StrongOutcome::Executed { succeeded: true, results }) => {
-                ("acknowledged", Written::with_results(keys, results))
-            }
-            _ => ("refused", Written::Nothing),
-        };
+        let (name, written) =
+            match send(&node, writes, Author { caller: "writer".into(), transaction: id, is_restore: false }).await {
+                Outcome::Failed(Failure::NotReady) if node.has_exited() => ("unknown", Written::Unknown),
+                Outcome::Failed(failure) if !failure.nothing_written() => ("unknown", Written::Unknown),
+                Outcome::Written(result) => {
+                    ("acknowledged", Written::with_results(keys, vec![Outcome::Written(result)]))
+                }
+                Outcome::Strong(StrongOutcome::Executed { succeeded: true, results }) => {
+                    ("acknowledged", Written::with_results(keys, results))
+                }
+                _ => ("refused", Written::Nothing),
+            };
         cluster.count(&format!("history: {name}"));
         let sent = &mut self.sent.borrow_mut()[id as usize];
         sent.end = (written != Written::Unknown).then(|| cluster.now());

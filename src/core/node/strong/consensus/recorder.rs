@@ -119,11 +119,13 @@ impl Recorder {
             }
             let (position, time) = register.history.append(history, now);
             let key = history.key_of(partitioning, partition, position);
+            let content_type = change.stored_type().into();
             // Only a length above 4 GiB fails to serialize.
             let value = rmp_serde::to_vec(&Change { time, ..change }).unwrap_or_default().into_boxed_slice();
             self.unstored_bytes += value.len();
             let expiry = NewExpiry::Ttl(Some(history.expiry_of(time).0.saturating_sub(now.0)));
-            let content = stamp(NewContent { value: value.into(), expiry, ..NewContent::default() }, None, now);
+            let content =
+                stamp(NewContent { value: value.into(), content_type, expiry, ..NewContent::default() }, None, now);
             register.head.revision = register.head.revision.saturating_add(1);
             writes.push((key, KeyChange::new(register.head.revision, Some(content))));
         }
