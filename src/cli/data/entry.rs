@@ -154,6 +154,11 @@ impl Entry {
         self.siblings.iter().any(|sibling| sibling.is_live_at(time))
     }
 
+    /// Returns the size of the values that are in memory.
+    pub(super) fn inline_bytes(&self) -> usize {
+        self.siblings.iter().filter_map(Sibling::inline).map(Bytes::len).sum()
+    }
+
     /// Returns whether a sibling never expires.
     pub(crate) fn is_permanent(&self) -> bool {
         self.siblings.iter().any(|sibling| matches!(sibling.expiry, Expiry::Never))
@@ -166,6 +171,13 @@ impl Entry {
 }
 
 impl Sibling {
+    pub(super) fn inline(&self) -> Option<&Bytes> {
+        match &self.content {
+            Content::Inline(value) => Some(value),
+            Content::InParts { .. } | Content::Incomplete => None,
+        }
+    }
+
     /// Returns whether the value has not expired at `time`.
     pub(super) fn is_live_at(&self, time: SystemTime) -> bool {
         match self.expiry {

@@ -12,6 +12,7 @@ use super::replace::{ReplaceError, Replaced, replace};
 use super::session::{ClusterArgs, Session};
 use crate::process::escape;
 use clap::Args;
+use dunlin_model::base::limits::MAX_SIBLING_BYTES;
 use dunlin_model::base::shortened_key;
 use serde::Serialize;
 use serde_json::Value;
@@ -338,6 +339,10 @@ impl<'a> Importer<'a> {
             }
         }
         let is_batched = attached.is_ok() && parts.is_empty() && Batch::takes(&entry);
+        // No export has such a line, and the writes in flight could hold a gigabyte of them.
+        if entry.inline_bytes() > MAX_SIBLING_BYTES {
+            self.finish_writes().await?;
+        }
         if !is_batched && self.batch.0.contains(&entry.key) {
             self.send_batch().await?;
         }

@@ -6,7 +6,6 @@
 
 use super::entry::{Content, Entry, Expiry, Sibling};
 use super::session::{Session, describe_problem};
-use bytes::Bytes;
 use dunlin_api::{LOCK_TYPE, header};
 use dunlin_client::{Request, Response, StatusCode};
 use dunlin_model::base::limits::MAX_SIBLINGS;
@@ -58,7 +57,7 @@ pub(super) async fn replace(session: &Session, entry: &Entry) -> Result<Replaced
     let started = (now, Instant::now());
     let live: Vec<&Sibling> = entry.siblings.iter().filter(|one| one.is_live_at(now)).collect();
     // An upload can be completed only once, so another round would remove its value.
-    let max_rounds = if live.iter().all(|one| inline(one).is_some()) { MAX_ROUNDS } else { 1 };
+    let max_rounds = if live.iter().all(|one| one.inline().is_some()) { MAX_ROUNDS } else { 1 };
     for Sibling { content_type, metadata, headers, .. } in &live {
         StoredHeaders::new(headers.clone()).map_err(|error| ReplaceError::Key(format!("invalid headers: {error}")))?;
         let checked = ValueAttributes::of_exported(Some(content_type), metadata.clone(), None);
@@ -96,7 +95,7 @@ impl KeyWriter<'_> {
             let absent = self.send(|| Request::head(key).query("sibling", "none")).await?;
             let context = absent.context().ok_or_else(|| refused(&absent))?;
             // Equal values remain separate siblings only if their writes are conditional.
-            let has_equal = live.iter().filter(|other| inline(other) == inline(sibling)).count() > 1;
+            let has_equal = live.iter().filter(|other| other.inline() == sibling.inline()).count() > 1;
             let write = || {
                 let request = self.put(sibling).context(context);
                 if has_equal { request.header(IF_MATCH, "*") } else { request }
@@ -202,13 +201,6 @@ fn refused(response: &Response) -> ReplaceError {
     }
 }
 
-fn inline(sibling: &Sibling) -> Option<&Bytes> {
-    match &sibling.content {
-        Content::Inline(value) => Some(value),
-        Content::InParts { .. } | Content::Incomplete => None,
-    }
-}
-
 /// Returns the `ttl` of a write for `expiry`.
 pub(super) fn ttl_of(expiry: &Expiry, now: SystemTime) -> Option<String> {
     match expiry {
@@ -240,7 +232,7 @@ fn put(key: &[u8], sibling: &Sibling) -> Request {
     if let Content::InParts { upload: Some(upload), .. } = &sibling.content {
         return upload.completion();
     }
-    let value = inline(sibling).cloned().unwrap_or_default();
+    let value = sibling.inline().cloned().unwrap_or_default();
     let mut request = Request::put(key, value).header(CONTENT_TYPE, &sibling.content_type);
     let mut metadata = sibling.metadata.clone();
     if let Some(exported) = take_exported_metadata(&mut metadata) {

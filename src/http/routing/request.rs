@@ -5,7 +5,7 @@ use crate::protocol::problem::Problem;
 use crate::state::HttpState;
 use axum::extract::FromRequestParts;
 use dunlin_api::Code;
-use dunlin_model::filter::without_byte_order_mark;
+use dunlin_model::filter::{count_elements, without_byte_order_mark};
 use dunlin_service::auth::{Caller, LoginOrigin};
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
@@ -69,29 +69,5 @@ impl<S: Sync> FromRequestParts<S> for ApiRequest {
             .extensions
             .remove()
             .ok_or_else(|| Problem::new(Code::Forbidden, "the request has not passed the access check"))
-    }
-}
-
-/// Counts the commas and opening brackets outside strings.
-fn count_elements(json: &[u8]) -> usize {
-    let mut bytes = json.iter();
-    let mut is_in_string = false;
-    let mut count = 0;
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'\\' => _ = bytes.next(),
-            b'"' => is_in_string = !is_in_string,
-            b',' | b'[' | b'{' if !is_in_string => count += 1,
-            _ => {}
-        }
-    }
-    count
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn strings_count_as_one_element() {
-        assert_eq!(super::count_elements(br#"{"a,\"[":["\\",[1,2]]}"#), 5);
     }
 }

@@ -35,10 +35,19 @@ impl JsonText {
 
     /// Returns the members of an object, or `None` for another type. Of two with the same name, the last one counts.
     pub fn members(&self) -> Option<BTreeMap<String, JsonText>> {
+        self.some_members(usize::MAX, |_| true)
+    }
+
+    /// Like [`Self::members`], but after the first `count` names only those for which `is_needed` is true.
+    pub fn some_members(&self, count: usize, is_needed: impl Fn(&str) -> bool) -> Option<BTreeMap<String, JsonText>> {
         let mut tokens = Tokens(self.0.strip_prefix('{')?);
         let mut members = BTreeMap::new();
         while tokens.has_item() {
-            members.insert(replace_surrogates(&unescape(tokens.token())).into_owned(), JsonText(tokens.value().into()));
+            let name = replace_surrogates(&unescape(tokens.token())).into_owned();
+            let value = tokens.value();
+            if members.len() < count || members.contains_key(&name) || is_needed(&name) {
+                members.insert(name, JsonText(value.into()));
+            }
         }
         Some(members)
     }
@@ -70,6 +79,22 @@ impl JsonText {
 /// Returns whether `document` is valid JSON in UTF-8, with or without a byte-order mark.
 pub fn is_json(document: &[u8]) -> bool {
     Tokens::of_document(document).is_some()
+}
+
+/// Counts the commas and opening brackets outside strings. A parsed tree needs memory for each.
+pub fn count_elements(json: &[u8]) -> usize {
+    let mut bytes = json.iter();
+    let mut is_in_string = false;
+    let mut count = 0;
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => is_in_string = !is_in_string,
+            b',' | b'[' | b'{' if !is_in_string => count += 1,
+            _ => {}
+        }
+    }
+    count
 }
 
 impl FromStr for JsonText {
@@ -201,4 +226,14 @@ pub(super) fn replace_surrogates(text: &[u8]) -> Cow<'_, str> {
     let replacement = |invalid: &[u8]| if invalid.starts_with(&[0xed]) { "\u{fffd}" } else { "" };
     let replaced = |_| text.utf8_chunks().flat_map(|chunk| [chunk.valid(), replacement(chunk.invalid())]).collect();
     std::str::from_utf8(text).map_or_else(replaced, Cow::Borrowed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strings_count_as_one_element() {
+        assert_eq!(count_elements(br#"{"a,\"[":["\\",[1,2]]}"#), 5);
+    }
 }

@@ -119,7 +119,7 @@ impl<R: BufRead + Send> Rows for CsvRows<R> {
                 .map(|field| field.map(String::from_utf8).transpose().map_err(|_| RecordError::NotUtf8))
                 .collect(),
         };
-        Ok(Some(Row { first_line, fields }))
+        Ok(Some(Row::new(first_line, fields)))
     }
 
     fn end_header(&mut self) {

@@ -82,7 +82,7 @@ impl<R: BufRead + Send> Rows for DumpRows<R> {
                 )));
             }
             if source != END_OF_DATA {
-                return Ok(Some(Row { first_line, fields: split(&source, self.delimiter, self.enclosure) }));
+                return Ok(Some(Row::new(first_line, split(&source, self.delimiter, self.enclosure))));
             }
             self.has_ended = true;
         }

@@ -2,8 +2,8 @@
 
 use super::record::{Location, Record, RecordError};
 use dunlin_model::base::shortened_key;
-use std::collections::HashSet;
-use std::hash::BuildHasher;
+use std::collections::{BTreeMap, HashSet};
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 
 /// Maximum number of keys that are remembered, in about 600 MB.
@@ -12,19 +12,24 @@ const MAX_KEYS: usize = 50_000_000;
 /// The keys of the records so far.
 #[derive(Default)]
 pub(super) struct Duplicates {
-    hashes: HashSet<u64>,
+    /// By their lowest byte, because one table would need half as much memory again whenever it grows.
+    hashes: BTreeMap<u8, HashSet<u64>>,
+    hasher: RandomState,
+    keys: usize,
 }
 
 impl Duplicates {
     /// Returns the record, or an invalid one if its key has occurred. A resumed export repeats keys, so its lines pass.
     pub(super) fn check(&mut self, (location, record): (Location, Record)) -> io::Result<(Location, Record)> {
         let Record::New(value) = &record else { return Ok((location, record)) };
-        if self.hashes.len() == MAX_KEYS {
+        if self.keys == MAX_KEYS {
             return Err(io::Error::other(format!(
                 "{location}: only {MAX_KEYS} records can be checked for repeated keys; pass --allow-duplicates"
             )));
         }
-        if self.hashes.insert(self.hashes.hasher().hash_one(&value.key)) {
+        let hash = self.hasher.hash_one(&value.key);
+        if self.hashes.entry(hash as u8).or_default().insert(hash) {
+            self.keys += 1;
             return Ok((location, record));
         }
         Ok((location, Record::Invalid(RecordError::DuplicateKey(shortened_key(&value.key)))))

@@ -2,7 +2,7 @@
 
 use super::csv::Quotes;
 use super::numbers::json_number;
-use super::record::RecordError;
+use super::record::{MAX_SHOWN_CHARACTERS, RecordError};
 use super::row::{Row, Rows};
 use super::template::KeyTemplate;
 use std::collections::BTreeSet;
@@ -10,9 +10,6 @@ use std::io;
 
 /// Maximum number of rows above the header.
 pub(super) const MAX_TITLE_ROWS: usize = 20;
-
-/// Maximum number of characters of the column names in an error.
-const MAX_SHOWN_CHARACTERS: usize = 500;
 
 pub(super) struct Header {
     pub(super) line: usize,
@@ -86,7 +83,7 @@ impl Header {
     pub(super) fn check_unique(&self) -> io::Result<()> {
         let mut names = BTreeSet::new();
         match self.names.iter().find(|name| !name.is_empty() && !names.insert(name.as_str())) {
-            Some(name) => Err(at_line(self.line, &HeaderError::Duplicate(name.clone()))),
+            Some(name) => Err(at_line(self.line, &HeaderError::Duplicate(format!("{name:.MAX_SHOWN_CHARACTERS$}")))),
             None => Ok(()),
         }
     }

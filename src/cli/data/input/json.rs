@@ -1,12 +1,12 @@
 //! Converts JSON objects into records. Values are copied as text, so numbers keep all their digits and members keep their order.
 
 use super::json_values::{JsonValue, JsonValues, compact};
-use super::record::{JSON, Location, NewValue, Record, RecordError};
+use super::record::{JSON, Location, MAX_SHOWN_CHARACTERS, NewValue, Record, RecordError};
 use super::template::KeyTemplate;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use dunlin_api::{Item, TimeToLive};
-use dunlin_model::filter::{JsonText, without_byte_order_mark};
+use dunlin_model::filter::{JsonText, count_elements, without_byte_order_mark};
 use dunlin_service::kv::{AttributeError, MAX_METADATA_FIELDS};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -14,6 +14,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead};
 
 const TEXT: &str = "text/plain; charset=utf-8";
+
+/// Maximum number of elements in the JSON that is parsed into a tree, which takes up to 700 bytes for each. The line of an
+/// export with all namespaces has far fewer.
+const MAX_PARSED_ELEMENTS: usize = 1 << 19;
+
+/// Number of the members of an object that are examined besides those of the key template. Every recognized format has fewer.
+const MAX_EXAMINED_MEMBERS: usize = 64;
 
 type Fields = BTreeMap<String, JsonText>;
 
@@ -107,16 +114,22 @@ fn parse(json: Vec<u8>, template: Option<&KeyTemplate>) -> Result<Record, Record
     if template.is_none()
         && let Ok(ExportFields { siblings, part, value, modified }) = serde_json::from_slice(&json)
     {
+        let is_exported = value.is_none() && (siblings.is_some() || part.is_some()) && json.starts_with(b"{");
+        if is_exported || modified.is_some() {
+            check_elements(&json)?;
+        }
         if modified.is_some()
             && let Ok(item) = serde_json::from_slice::<Item>(&json)
         {
             return Ok(Record::Listed(Box::new(item)));
         }
-        if value.is_none() && (siblings.is_some() || part.is_some()) && json.starts_with(b"{") {
+        if is_exported {
             return Ok(Record::Exported(json));
         }
     }
-    let fields = str::from_utf8(&json).ok().and_then(|text| text.parse::<JsonText>().ok()?.members());
+    let is_in_key = |name: &str| template.is_some_and(|template| template.fields().any(|path| path.starts_with(name)));
+    let object = str::from_utf8(&json).ok().and_then(|text| text.parse::<JsonText>().ok());
+    let fields = object.and_then(|object| object.some_members(MAX_EXAMINED_MEMBERS, is_in_key));
     let fields = fields.ok_or_else(|| RecordError::Json("expected an object".into()))?;
     check_not_wrapped(&fields)?;
     let Some(template) = template else {
@@ -133,6 +146,13 @@ fn parse(json: Vec<u8>, template: Option<&KeyTemplate>) -> Result<Record, Record
     NewValue::from_bytes(key, json, Some(JSON)).map(Record::New)
 }
 
+fn check_elements(json: &[u8]) -> Result<(), RecordError> {
+    if json.len() > MAX_PARSED_ELEMENTS && count_elements(json) > MAX_PARSED_ELEMENTS {
+        return Err(RecordError::TooManyElements(MAX_PARSED_ELEMENTS));
+    }
+    Ok(())
+}
+
 /// Recognizes the line of an export by its inner fields, because other records can also have `siblings` or a `part`.
 fn is_exported(fields: &Fields) -> bool {
     if !fields.contains_key("key") && !fields.contains_key("key_b64") {
@@ -141,7 +161,9 @@ fn is_exported(fields: &Fields) -> bool {
     if find(fields, "part.bytes_b64").is_some() {
         return true;
     }
-    let Some(siblings) = fields.get("siblings") else { return false };
+    let Some(siblings) = fields.get("siblings").filter(|all| check_elements(all.as_str().as_bytes()).is_ok()) else {
+        return false;
+    };
     let Ok(siblings) = serde_json::from_str::<Vec<BTreeMap<String, IgnoredAny>>>(siblings.as_str()) else {
         return false;
     };
@@ -185,7 +207,7 @@ fn key_and_value(mut fields: Fields) -> Result<NewValue, RecordError> {
         None => None,
     };
     match fields.into_keys().next() {
-        Some(name) => Err(RecordError::UnknownField(name)),
+        Some(name) => Err(RecordError::UnknownField(format!("{name:.MAX_SHOWN_CHARACTERS$}"))),
         None => Ok(value),
     }
 }
@@ -210,6 +232,7 @@ fn check_metadata(metadata: &BTreeMap<String, String>) -> Result<(), RecordError
 /// Removes and decodes an optional field. Null counts as absent.
 fn take<T: DeserializeOwned>(fields: &mut Fields, name: &str, problem: &'static str) -> Result<Option<T>, RecordError> {
     let Some(field) = fields.remove(name) else { return Ok(None) };
+    check_elements(field.as_str().as_bytes())?;
     serde_json::from_str(field.as_str()).map_err(|_| RecordError::field(name, problem))
 }
 
@@ -224,7 +247,7 @@ fn find(fields: &Fields, path: &str) -> Option<JsonText> {
         return Some(field.clone());
     }
     let (outer, inner) = path.split_once('.')?;
-    find(&fields.get(outer)?.members()?, inner)
+    find(&fields.get(outer)?.some_members(0, |name| inner.starts_with(name))?, inner)
 }
 
 /// Returns the contents of a string, or a number or boolean as it is written.

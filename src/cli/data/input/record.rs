@@ -11,6 +11,9 @@ use std::path::PathBuf;
 /// The content type of a value that is JSON.
 pub(super) const JSON: &str = "application/json";
 
+/// Maximum number of characters of names in an error.
+pub(super) const MAX_SHOWN_CHARACTERS: usize = 500;
+
 /// The position of a record in the input.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Location {
@@ -49,6 +52,10 @@ pub(crate) enum RecordError {
     Read(#[from] io::Error),
     #[error("the line exceeds {0} bytes")]
     LineTooLong(usize),
+    #[error("the record has more than {0} JSON elements besides its value")]
+    TooManyElements(usize),
+    #[error("the row would exceed {0} bytes as JSON, because of its control characters")]
+    TooLargeAsJson(usize),
     #[error("invalid JSON: {0}")]
     Json(String),
     #[error("the text is not UTF-8, or not valid in its encoding; name the right one, as in --encoding windows-1252")]

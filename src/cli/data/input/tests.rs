@@ -57,6 +57,27 @@ fn check(arguments: &str, input: impl AsRef<[u8]>, expected: &[&str]) {
 }
 
 #[test]
+fn only_the_value_can_have_very_many_elements() {
+    let many = "0,".repeat(1 << 19);
+    let lines = [
+        format!(r#"{{"key":"a","siblings":[{many}0]}}"#),
+        format!(r#"{{"key":"b","value":1,"metadata":[{many}0]}}"#),
+        format!(r#"{{"key":"c","value":[{many}0]}}"#),
+    ];
+    let mut records = JsonRecords::new(Cursor::new(lines.join("\n")), None, usize::MAX);
+    for expected in ["line 1: the record has more than", "line 2: the record has more than", "line 3: c = [0,"] {
+        assert!(describe(records.read().unwrap().unwrap()).starts_with(expected), "{expected}");
+    }
+}
+
+#[test]
+fn key_is_found_after_many_members() {
+    let others = Vec::from_iter((0..100).map(|number| format!(r#""{number}":0"#))).join(",");
+    let object = format!(r#"{{"id":1,{others},"id":2,"a":{{{others},"b":3}}}}"#);
+    check("--key {id}/{a.b}", object, &["line 1: 2/3 = "]);
+}
+
+#[test]
 fn line_with_key_and_value_is_stored_exactly_or_refused() {
     for (line, expected) in [
         (r#"{"key": "a", "value": "b\n"}"#, "a = b\n (text/plain; charset=utf-8)"),
