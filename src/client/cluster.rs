@@ -2,9 +2,9 @@
 
 use super::changes::{ChangeQuery, Changes};
 use super::cluster_map::{ClusterMap, Failure};
-use super::connection::{Client, ClientError, ResponseBody};
+use super::combiner::Combiner;
+use super::connection::{BODY_BYTES_PER_SECOND, Client, ClientError, ResponseBody};
 use super::delete_prefix::delete_prefix;
-use super::idempotency::{kind_of, with_automatic_key};
 use super::large::Upload;
 use super::operation::{increment, only_result, sum, touch};
 use super::query::{Found, Query, QueryPage};
@@ -14,7 +14,7 @@ use super::request_error::{Problem, RequestError};
 use super::request_limit::RequestLimit;
 use super::retry::{AutomaticKeys, InDoubt, RetryState, Step};
 use super::security::Security;
-use super::strong_keys::Kind;
+use super::strong_keys::StrongKeys;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use dunlin_api::{
@@ -41,7 +41,7 @@ pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// tried last until it passes a background probe. Cloning is cheap, and clones share connections. Requires a Tokio runtime.
 ///
 /// It runs at most 64 calls at a time, besides streams, long polls and locks. Further calls wait. Beyond 64 waiters for
-/// locks, the others poll and have no place in the queue.
+/// locks, the others poll and have no place in the queue. Concurrent calls of `get`, `put` and `delete` share batches.
 ///
 /// It prefers the nodes with the lowest round-trip time. Requests that may use `local_quorum` stay in one zone while that
 /// zone can serve them: the nearest, or that of the first URL if several are equally near.
@@ -85,7 +85,9 @@ struct Shared {
     /// True while a background task is refreshing `map`.
     is_refreshing: AtomicBool,
     automatic_keys: AutomaticKeys,
+    strong_keys: StrongKeys,
     requests: RequestLimit,
+    combiner: Arc<Combiner>,
 }
 
 impl Default for RetryPolicy {
@@ -121,7 +123,9 @@ impl Cluster {
             map,
             is_refreshing: AtomicBool::new(false),
             automatic_keys: AutomaticKeys::default(),
+            strong_keys: StrongKeys::default(),
             requests: RequestLimit::new(),
+            combiner: Combiner::new(),
         });
         Ok(Cluster { shared, retry: RetryPolicy::default(), preferred: None })
     }
@@ -159,15 +163,15 @@ impl Cluster {
 
     /// Reads all values of a key into memory. For a value above 64 MiB, use [`Download`](super::Download).
     pub async fn get(&self, key: &[u8]) -> Result<ReadResult, RequestError> {
-        let response = self.send(Request::get(key)).await?;
+        let response = self.send(Request::get(key).combinable()).await?;
         Ok(ReadResult::parse(&response)?)
     }
 
     /// Writes a value, replacing the key's current values.
     pub async fn put(&self, key: &[u8], value: impl Into<Bytes>) -> Result<(), RequestError> {
-        let request = Request::put(key, value);
+        let request = Request::put(key, value).combinable();
         // The value is too large for an idempotency key, but an upload applies once too.
-        if request.body.len() > MAX_INLINE_VALUE_BYTES && kind_of(self, key).await? == Kind::Strong {
+        if request.body.len() > MAX_INLINE_VALUE_BYTES && self.shared.strong_keys.includes(self, key).await? {
             return Box::pin(Upload::put(self, key, request.body)).await;
         }
         self.send(request).await.map(drop)
@@ -189,7 +193,7 @@ impl Cluster {
 
     /// Deletes the key's current values.
     pub async fn delete(&self, key: &[u8]) -> Result<(), RequestError> {
-        self.send(Request::delete(key)).await.map(drop)
+        self.send(Request::delete(key).combinable()).await.map(drop)
     }
 
     /// Deletes all keys with a prefix, and returns the number that it has found. An empty prefix is refused.
@@ -432,7 +436,15 @@ impl Cluster {
     /// [idempotency key](Request::idempotency_key). Where the cluster accepts it, one is added to a `POST /txn` that writes,
     /// to a patch, and under [`InDoubt::Report`] to a put or delete that has a condition or a strong key.
     pub async fn send(&self, request: Request) -> Result<Response, RequestError> {
-        self.send_unchanged(with_automatic_key(self, request).await?).await
+        // A plain write of an eventual key gets no key, which would make it need a majority and a consensus round.
+        let needs_key = request.can_have_automatic_key()
+            && (self.retry.in_doubt == InDoubt::Report || request.patches_key())
+            && match &request.key {
+                Some(key) => request.is_conditional() || self.shared.strong_keys.includes(self, key).await?,
+                None => false,
+            };
+        let request = if needs_key { request.with_automatic_key() } else { self.automatic_keys().add_to(request) };
+        self.send_unchanged(request).await
     }
 
     pub(super) fn request_limit(&self) -> &RequestLimit {
@@ -444,8 +456,15 @@ impl Cluster {
     }
 
     pub(super) async fn send_unchanged(&self, request: Request) -> Result<Response, RequestError> {
-        let attempt = |client: Arc<Client>, request, timeout| async move {
-            client.send_within(request, timeout).await.map(|response| (response, ()))
+        let attempt = |client: Arc<Client>, request: Request, timeout| async move {
+            // A batch has only one idempotency key, so a write with its own could not be repeated without the others.
+            let response =
+                if request.is_combinable && !request.has_idempotency_key() && self.shared.requests.is_shared() {
+                    Box::pin(self.shared.combiner.send(&client, request, timeout)).await?
+                } else {
+                    client.send_within(request, timeout).await?
+                };
+            Ok((response, ()))
         };
         let patience = self.retry.retry_for.max(self.retry.attempt_timeout);
         // A request that waits must not delay the one that ends its wait, and a late renewal would lose a lock.
@@ -469,8 +488,22 @@ impl Cluster {
         Ok((response, Cluster { preferred, ..self.clone() }))
     }
 
+    /// Returns whether the timeout of an attempt would hide a frozen node for longer than that of a usual GET.
+    fn may_take_long(&self, request: &Request) -> bool {
+        let is_large = request.body.len() as u64 >= BODY_BYTES_PER_SECOND;
+        !self.retry.retry_for.is_zero()
+            && (is_large || self.retry.attempt_timeout > RetryPolicy::default().attempt_timeout)
+    }
+
+    /// Returns when the node at `url` has frozen.
+    pub(super) async fn until_frozen(&self, url: &str) {
+        let map = self.shared.map();
+        let Some(node) = map.index_of(url) else { return std::future::pending().await };
+        map.until_frozen(node).await;
+    }
+
     /// Calls `attempt` for one node after another. It returns a response, and a body of type `B` that is still unread.
-    async fn fail_over<B, F: Future<Output = Result<(Response, B), ClientError>>>(
+    pub(super) async fn fail_over<B, F: Future<Output = Result<(Response, B), ClientError>>>(
         &self,
         mut request: Request,
         attempt: impl Fn(Arc<Client>, Request, Duration) -> F,
@@ -486,15 +519,24 @@ impl Cluster {
             let others = map.attempt_order(&request).into_iter().filter(|node| Some(*node) != preferred);
             for node in preferred.into_iter().chain(others) {
                 let sent = attempt(map.client(), request.clone().at(node), self.retry.attempt_timeout);
+                let is_probed = state.is_repeatable() && self.may_take_long(&request);
+                let sent = async {
+                    tokio::select! {
+                        biased;
+                        outcome = sent => outcome,
+                        error = map.until_frozen(node), if is_probed => Err(error),
+                    }
+                };
                 let failed = match map.suspect_if_canceled(node, sent).await {
                     Ok((response, body)) if state.is_result(&response) => {
                         map.record_success(node);
                         self.shared.requests.record_response();
-                        self.shared.automatic_keys.record_response(&request, &response);
+                        self.shared.strong_keys.observe(&request, &response);
                         return Ok((response, body));
                     }
                     failed => failed.map(|(response, _)| response),
                 };
+                request.is_combinable = false;
                 if let Ok(response) = &failed
                     && state.remove_refused_key(&mut request, response)
                 {

@@ -7,7 +7,7 @@ use super::request::Request;
 use super::security::Security;
 use dunlin_api::{ClusterStatus, MemberState, MemberStatus};
 use dunlin_model::base::NodeId;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, select_ok};
 use hyper::Method;
 use rand::seq::SliceRandom;
 use std::sync::Arc;
@@ -26,6 +26,12 @@ const NEVER: u64 = u64::MAX;
 
 /// Timeout for each discovery request and probe. A node that misses it is not used for routing by key.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a request that may take long waits before each probe of its node.
+const WAITING_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The timeout of that probe. Together, both take as long as a GET at a frozen node.
+const FROZEN_AFTER: Duration = Duration::from_secs(2);
 
 /// A snapshot of the cluster's nodes, with their recent failures.
 #[derive(Debug)]
@@ -217,6 +223,29 @@ impl ClusterMap {
         let outcome = attempt.await;
         pending.node.take();
         outcome
+    }
+
+    /// Returns once `node` ignores a probe while another node responds. If none does, the client's link may be the cause.
+    pub(super) async fn until_frozen(&self, node: usize) -> ClientError {
+        let probe =
+            |node| Box::pin(self.client.send_within(Request::raw(Method::GET, "/livez").at(node), FROZEN_AFTER));
+        loop {
+            tokio::time::sleep(WAITING_PROBE_INTERVAL).await;
+            let others = (0..self.nodes.len()).filter(|other| *other != node);
+            let started = Instant::now();
+            // A node that shuts down refuses new connections at once, but finishes its requests.
+            if self.nodes.len() > 1
+                && probe(node).await.is_err()
+                && started.elapsed() >= FROZEN_AFTER
+                && select_ok(others.map(probe)).await.is_ok()
+            {
+                self.record_failure(node, Failure::NoResponse);
+                return ClientError::TimedOut {
+                    url: self.client.url(node).into(),
+                    timeout_ms: FROZEN_AFTER.as_millis(),
+                };
+            }
+        }
     }
 
     pub(super) fn record_success(&self, node: usize) {

@@ -38,7 +38,7 @@ const MAX_RESPONSE_HEADERS: usize = 2200;
 pub const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// A body extends the timeout of its request by one second for each full multiple of this size in bytes.
-const BODY_BYTES_PER_SECOND: u64 = 256 << 10;
+pub(super) const BODY_BYTES_PER_SECOND: u64 = 256 << 10;
 
 /// The same for a node that still responds to probes. Socket buffers hide the progress of a body from its sender.
 const MIN_BODY_BYTES_PER_SECOND: u64 = 4 << 10;
@@ -73,7 +73,7 @@ pub struct ResponseBody {
     incoming: Option<Incoming>,
     /// hyper reports a broken body once, and then its end.
     failure: Option<ClientError>,
-    url: String,
+    pub(super) url: String,
     /// The longest wait for the next bytes.
     timeout: Duration,
 }
@@ -336,7 +336,8 @@ impl Client {
                 Some((url, origin))
             });
         }
-        let mut deadline = Instant::now() + SURVEY_TIMEOUT;
+        // Each probe has its own timeout.
+        let mut deadline = Instant::now() + RESPONSE_TIMEOUT;
         while let Ok(Some(origin)) = timeout_at(deadline, probes.next()).await {
             found.extend(origin);
             if self.identity().is_decisive(&found) {
@@ -414,6 +415,10 @@ impl Client {
         let period = at_rate(BODY_BYTES_PER_SECOND);
         let probe = || Box::pin(within(base, timeout, self.round_trip(base, Request::raw(Method::GET, "/readyz"))));
         sleep(period).await;
+        // The time for the name server does not count, and another lookup takes as long as that of the request.
+        if let Some(host) = base.parse::<Uri>().ok().as_ref().and_then(Uri::host) {
+            drop(Box::pin(tokio::net::lookup_host((host.trim_matches(['[', ']']), 0))).await);
+        }
         let mut waited = period;
         while waited.saturating_add(period) <= at_rate(MIN_BODY_BYTES_PER_SECOND) && probe().await.is_ok() {
             sleep(period).await;

@@ -13,9 +13,9 @@
 mod changes;
 mod cluster;
 mod cluster_map;
+mod combiner;
 mod connection;
 mod delete_prefix;
-mod idempotency;
 mod identity;
 mod large;
 mod operation;

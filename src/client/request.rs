@@ -39,6 +39,8 @@ pub struct Request {
     pub(super) fails_fast: bool,
     /// See [`Request::read_only`].
     pub(super) is_read_only: bool,
+    /// Whether the next attempt can be an operation in a batch of concurrent calls.
+    pub(super) is_combinable: bool,
 }
 
 /// An HTTP response with its whole body.
@@ -88,6 +90,7 @@ impl Request {
             has_automatic_key: false,
             fails_fast: false,
             is_read_only: false,
+            is_combinable: false,
         }
     }
 
@@ -120,6 +123,10 @@ impl Request {
 
     pub(super) fn routed_by(self, prefix: &[u8]) -> Request {
         Request { prefix: Bytes::copy_from_slice(prefix), ..self }
+    }
+
+    pub(super) fn combinable(self) -> Request {
+        Request { is_combinable: true, ..self }
     }
 
     pub(super) fn generates_key(&self) -> bool {

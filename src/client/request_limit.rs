@@ -47,6 +47,11 @@ impl RequestLimit {
         self.waiting.try_acquire().ok()
     }
 
+    /// Returns whether several calls are in progress.
+    pub(super) fn is_shared(&self) -> bool {
+        self.permits.available_permits() + 1 < MAX_REQUESTS
+    }
+
     pub(super) fn record_response(&self) {
         self.responses.fetch_add(1, Ordering::Relaxed);
     }

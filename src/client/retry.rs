@@ -3,7 +3,6 @@
 use super::connection::ClientError;
 use super::request::{Request, Response};
 use super::request_error::{Problem, RequestError};
-use super::strong_keys::{Kind, StrongKeys};
 use bytes::Bytes;
 use dunlin_api::header;
 use hyper::StatusCode;
@@ -110,11 +109,16 @@ impl RetryState {
         let can_retry = match &error {
             RequestError::Refused(problem) if self.is_outcome_of_all_attempts(problem) => return Step::Fail(error),
             RequestError::Refused(_) => false,
-            _ if self.may_have_applied => self.in_doubt == InDoubt::Retry || self.applies_once(),
+            _ if self.may_have_applied => self.is_repeatable(),
             _ => !self.fails_fast,
         };
         let error = self.account_for_earlier_attempts(error);
         if can_retry { Step::TryNextNode(error) } else { Step::Fail(error) }
+    }
+
+    /// Returns whether an attempt without a response is followed by another.
+    pub(super) fn is_repeatable(&self) -> bool {
+        !self.is_write || self.in_doubt == InDoubt::Retry || self.applies_once()
     }
 
     /// Returns whether a repeat writes nothing and returns the first outcome.
@@ -143,7 +147,6 @@ impl RetryState {
 #[derive(Debug, Default)]
 pub(super) struct AutomaticKeys {
     refused_at: Mutex<BTreeMap<Bytes, Instant>>,
-    strong_keys: Mutex<StrongKeys>,
 }
 
 impl AutomaticKeys {
@@ -167,25 +170,6 @@ impl AutomaticKeys {
             refused_at.clear();
         }
         refused_at.insert(key, Instant::now());
-    }
-
-    /// See [`StrongKeys::predict`].
-    pub(super) fn predict(&self, key: &[u8]) -> Option<Kind> {
-        self.strong_keys.lock().unwrap_or_else(PoisonError::into_inner).predict(key)
-    }
-
-    pub(super) fn record_kind(&self, key: &[u8], kind: Kind) {
-        self.strong_keys.lock().unwrap_or_else(PoisonError::into_inner).record(key, kind);
-    }
-
-    /// Takes the kind of a key from a response, if that shows it.
-    pub(super) fn record_response(&self, request: &Request, response: &Response) {
-        let Some(key) = request.key.as_ref().filter(|_| request.path.starts_with("/kv/")) else { return };
-        if response.header(header::CONSISTENCY) == Some("strong") {
-            self.record_kind(key, Kind::Strong);
-        } else if response.context().is_some() {
-            self.record_kind(key, Kind::Eventual);
-        }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Bytes, Instant>> {

@@ -1,77 +1,78 @@
-//! Predicts whether a key is strong from the responses for similar keys. Only admins may list the namespaces.
+//! Tells from `GET /cluster/namespaces` which keys are strong.
 
-use std::collections::{BTreeMap, BTreeSet};
+use super::cluster::Cluster;
+use super::connection::{Client, ClientError};
+use super::request::{Request, Response};
+use super::request_error::RequestError;
+use arc_swap::ArcSwapOption;
+use dunlin_api::{Consistency, NamespaceList, header};
+use dunlin_model::policy::KeyPrefix;
+use hyper::{Method, StatusCode};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-/// Further folders are grouped by their first byte, so that few writes need a request to find out.
-const MAX_FOLDERS: usize = 256;
+/// How long the client relies on a list of namespaces, unless a response contradicts it.
+const MAX_AGE: Duration = Duration::from_secs(10);
 
-/// The client forgets all groups at this number.
-const MAX_GROUPS: usize = 4096;
-
-/// Whether a key is in a strong namespace.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
-    Eventual,
-    Strong,
-}
-
-/// Groups keys by folder. A group with keys of both kinds is divided by the next byte.
-///
-/// A wrong prediction is safe: the write has a needless idempotency key, or can end with an unknown outcome.
+/// The prefixes of the strong namespaces.
 #[derive(Debug, Default)]
 pub(super) struct StrongKeys {
-    samples: BTreeMap<Vec<u8>, (Vec<u8>, Kind)>,
-    divided: BTreeSet<Vec<u8>>,
+    prefixes: ArcSwapOption<(Instant, Vec<KeyPrefix>)>,
+    /// Lets concurrent calls share a request.
+    fetching: tokio::sync::Mutex<()>,
 }
 
 impl StrongKeys {
-    /// Returns `None` if no similar key has had a response.
-    pub(super) fn predict(&self, key: &[u8]) -> Option<Kind> {
-        self.samples.get(self.group(key)).map(|(_, kind)| *kind)
+    /// Returns whether `key` is strong. If a proxy withholds the list, all keys count as eventual.
+    pub(super) async fn includes(&self, cluster: &Cluster, key: &[u8]) -> Result<bool, RequestError> {
+        if let Some(is_strong) = self.listed(key) {
+            return Ok(is_strong);
+        }
+        let _turn = tokio::time::timeout(cluster.retry_policy().retry_for, self.fetching.lock()).await;
+        if self.listed(key).is_none() {
+            let list = match Box::pin(cluster.fail_over(Request::raw(Method::GET, "/cluster/namespaces"), fetch)).await
+            {
+                Ok((_, list)) => list.map_or_else(Vec::new, |list| list.namespaces),
+                // The write reports this error itself.
+                Err(RequestError::Refused(_)) => return Ok(false),
+                // The write has not been sent, so its outcome is known.
+                Err(RequestError::Unavailable(reason) | RequestError::OutcomeUnknown(reason)) => {
+                    return Err(RequestError::Unavailable(reason));
+                }
+            };
+            let strong = list.into_iter().filter(|namespace| namespace.consistency == Some(Consistency::Strong));
+            self.prefixes.store(Some(Arc::new((Instant::now(), strong.map(|namespace| namespace.prefix).collect()))));
+        }
+        Ok(self.listed(key).unwrap_or_default())
     }
 
-    pub(super) fn record(&mut self, key: &[u8], kind: Kind) {
-        if self.predict(key) == Some(kind) {
-            return;
+    /// Forgets the list if a successful request contradicts it, or may have changed a namespace.
+    pub(super) fn observe(&self, request: &Request, response: &Response) {
+        let key = request.key.as_ref().filter(|_| request.path.starts_with("/kv/") && response.status.is_success());
+        let is_strong = response.header(header::CONSISTENCY) == Some("strong");
+        if key.and_then(|key| self.listed(key)) == Some(!is_strong) || request.path.starts_with("/admin/namespaces") {
+            self.prefixes.store(None);
         }
-        if self.samples.len() + self.divided.len() >= MAX_GROUPS {
-            *self = StrongKeys::default();
-        }
-        let group = self.group(key);
-        if let Some((other, other_kind)) = self.samples.get(group).cloned() {
-            let starts = (group.len()..=key.len()).filter_map(|length| key.get(..length));
-            self.divided.extend(starts.filter(|start| other.starts_with(start)).map(<[u8]>::to_vec));
-            self.samples.insert(self.group(&other).to_vec(), (other, other_kind));
-        }
-        self.samples.insert(self.group(key).to_vec(), (key.to_vec(), kind));
     }
 
-    fn group<'k>(&self, key: &'k [u8]) -> &'k [u8] {
-        let start = move |length: usize| key.get(..length).unwrap_or(key);
-        // Digits are usually part of an id, and not of a namespace.
-        let name = start(key.iter().position(u8::is_ascii_digit).unwrap_or(key.len()));
-        let mut group = start(name.iter().rposition(|byte| matches!(byte, b'/' | b':')).map_or(0, |at| at + 1));
-        if self.samples.len() >= MAX_FOLDERS && !self.samples.contains_key(group) {
-            group = start(1);
-        }
-        while self.divided.contains(group) && group != key {
-            group = start(group.len() + 1);
-        }
-        group
+    fn listed(&self, key: &[u8]) -> Option<bool> {
+        let list = self.prefixes.load();
+        let (_, prefixes) = list.as_deref().filter(|(fetched_at, _)| fetched_at.elapsed() < MAX_AGE)?;
+        Some(prefixes.iter().any(|prefix| key.starts_with(prefix.as_bytes())))
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn folder_with_both_kinds_is_divided() {
-        let mut keys = StrongKeys::default();
-        keys.record(b"app/cache-1/x", Kind::Eventual);
-        assert_eq!([keys.predict(b"app/bank-1"), keys.predict(b"other/1")], [Some(Kind::Eventual), None]);
-        keys.record(b"app/bank-1", Kind::Strong);
-        let predicted = [&b"app/bank-2"[..], b"app/cache-2", b"app/z"].map(|key| keys.predict(key));
-        assert_eq!(predicted, [Some(Kind::Strong), Some(Kind::Eventual), None]);
-    }
+async fn fetch(
+    client: Arc<Client>,
+    request: Request,
+    timeout: Duration,
+) -> Result<(Response, Option<NamespaceList>), ClientError> {
+    let response = match client.send_within(request, timeout).await {
+        Err(ClientError::ForeignResponse { status, .. }) if matches!(status.as_u16(), 403..=405) => {
+            Response { status: StatusCode::NOT_FOUND, headers: hyper::HeaderMap::new(), body: bytes::Bytes::new() }
+        }
+        other => other?,
+    };
+    let list = response.parse().ok();
+    Ok((response, list))
 }

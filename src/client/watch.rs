@@ -144,7 +144,13 @@ impl Watch {
                 }
                 continue;
             };
-            let Some(block) = connection.next_block().await else {
+            let url = connection.body.url.clone();
+            let block = tokio::select! {
+                biased;
+                block = connection.next_block() => block,
+                () = self.cluster.until_frozen(&url) => None,
+            };
+            let Some(block) = block else {
                 self.connection = None;
                 return Ok(WatchEvent::Disconnected);
             };

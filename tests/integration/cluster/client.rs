@@ -3,7 +3,7 @@
 use crate::support::dev_cluster;
 use crate::support::manual_cluster::{Node, free_port_pair, make_strong, single_node};
 use crate::support::process::{runtime, wait_for};
-use dunlin_client::{Cluster, InDoubt, Method, Request, RequestError, RetryPolicy};
+use dunlin_client::{Cluster, HeaderName, InDoubt, Method, Query, Request, RequestError, RetryPolicy};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -120,6 +120,32 @@ fn racing_updates_all_apply_and_keep_the_attributes() {
             cluster.update(key, add_one).await.unwrap();
             assert_eq!(cluster.get(key).await.unwrap().siblings, expected);
         }
+    });
+}
+
+#[test]
+fn concurrent_calls_keep_their_own_results() {
+    with_cluster(async |cluster, _nodes| {
+        let mut keys = Vec::from_iter((0..KEYS as u8).map(|number| vec![0xff, number]));
+        keys.push(vec![b'k'; 2000]);
+        let mut written = join_all(keys.iter().map(|key| cluster.put(key, key.clone()))).await;
+        assert!(matches!(written.pop(), Some(Err(RequestError::Refused(problem))) if problem.code == "key_too_long"));
+        assert!(written.iter().all(Result::is_ok), "{written:?}");
+        keys.pop();
+
+        let described = Request::put(b"described", "v").header(HeaderName::from_static("dunlin-meta-team"), "red");
+        cluster
+            .send(described.header(HeaderName::from_static("content-language"), "nb").query("ttl", "1h"))
+            .await
+            .unwrap();
+        cluster.put(b"large", vec![0; 1_100_000]).await.unwrap();
+        keys.extend([b"described".to_vec(), b"large".to_vec(), b"absent".to_vec()]);
+        for (key, read) in keys.iter().zip(join_all(keys.iter().map(|key| cluster.get(key))).await) {
+            assert_eq!(read.unwrap().siblings, cluster.get(key).await.unwrap().siblings);
+        }
+
+        assert!(join_all(keys.iter().map(|key| cluster.delete(key))).await.iter().all(Result::is_ok));
+        assert_eq!(cluster.count(&Query::default()).await.unwrap(), 0);
     });
 }
 
