@@ -2,7 +2,7 @@
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Arg, Command};
-use dunlin_host::paths::is_remote;
+use dunlin_host::paths::{is_remote, may_be_remote};
 use std::any::TypeId;
 use std::path::PathBuf;
 
@@ -15,8 +15,10 @@ pub(crate) fn with_local_paths(command: Command) -> Command {
         }
         _ => "Use another program to transfer the file",
     };
+    // Nobody notices that a backup has stayed on its machine until it is needed.
+    let is_refused = if command.get_name() == "backup" { may_be_remote } else { is_remote };
     let check = move |path: PathBuf| {
-        if is_remote(&path.to_string_lossy()) {
+        if is_refused(&path.to_string_lossy()) {
             return Err(format!(
                 "expected a local path, not a URL or host. {remedy}. If it is local, start it with ./"
             ));

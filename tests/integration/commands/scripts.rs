@@ -126,6 +126,7 @@ fn url_is_refused_wherever_a_path_is_expected() {
         ("backup --to s3://bucket/x", "--to -"),
         ("backup --follow --to remote:bucket/x", "rclone"),
         ("backup data --to ada@host:x", "rsync"),
+        ("backup --to b2:bucket", "rclone"),
         ("restore backup --to s3://bucket/x", "local path"),
         ("get key --output gs://bucket/x", "local path"),
         ("import s3://bucket/x", "local path"),
