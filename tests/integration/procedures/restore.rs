@@ -221,10 +221,14 @@ fn restore_neither_takes_a_held_lock_nor_brings_back_a_released_one() {
     fs::write(&export, exported(&["--url", &url])).unwrap();
     send(&node, Request::delete(b"s/tofu"));
     expect(200, lock(Method::PUT, "second"));
-    assert!(succeeds(&["restore", &file, "--dry-run", "--url", &url]).contains("1 held locks to keep"));
-    succeeds(&["restore", &file, "--force", "--url", &url]);
+    for option in ["--dry-run", "--force"] {
+        fails(&["restore", &file, option, "--url", &url], "\"s/tofu\" has data in the backup, but is now a held lock");
+    }
     fails(&["import", &export, "--url", &url], "it is a held lock");
     assert_eq!(expect(409, lock(Method::PUT, "third")).json().unwrap()["ID"], "second");
+    expect(200, lock(Method::DELETE, "second"));
+    succeeds(&["restore", &file, "--force", "--url", &url]);
+    assert_eq!(node.send(Request::get(b"s/tofu")).body, "data");
 }
 
 #[test]

@@ -8,9 +8,9 @@ use crate::data::entry::{is_lock, line_of};
 use crate::data::exporter::{Exporter, KeyReader, ReadQuorum};
 use crate::data::pages::{Pages, RangeArgs};
 use crate::data::session::Session;
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use dunlin_api::Item;
-use dunlin_model::base::KeyPrefix;
+use dunlin_model::base::{KeyPrefix, shortened_key};
 use serde::Serialize;
 use serde_json::Value;
 use std::fmt;
@@ -120,6 +120,12 @@ impl Planner<'_> {
             None if wanted.is_empty() => {}
             None => self.counts.created += 1,
             Some(item) if is_lock(&item) => {
+                ensure!(
+                    wanted.is_empty(),
+                    "nothing was changed, because key \"{}\" has data in the backup, but is now a held lock. Stop its \
+                     holder, or delete the key, and repeat the command",
+                    shortened_key(&record.key)
+                );
                 self.keep_lock(&record.key)?;
                 self.skipped.write_line(&deletion_line(&record.key))?;
             }
