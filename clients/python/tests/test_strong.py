@@ -13,6 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import copy_context
 from typing import Any
+from urllib.error import HTTPError
+from urllib.request import ProxyHandler, Request, build_opener
 
 import anyio
 import pytest
@@ -165,8 +167,14 @@ def count_waiters(db: Client, key: str) -> int:
     return sum(len(json.loads(queue.text)) for queue in queues)
 
 
-def test_lock_skips_a_crashed_waiter(db: Client, key: str) -> None:
-    db.put(key + "#dunlin-queue", "[[0,1,1]]", ttl=60)
+def test_lock_skips_a_crashed_waiter(cluster: Cluster, db: Client, key: str) -> None:
+    with db.lock(key):
+        body = json.dumps({"key": key, "holder": "crashed", "wait": "100ms", "keep_place": True}).encode()
+        request = Request(cluster.urls[0] + "/locks/acquire", body, {"Content-Type": "application/json"})
+        with pytest.raises(HTTPError, match="409"):
+            build_opener(ProxyHandler({})).open(request)
+    # The entry expires after 3.5 seconds, and its queue after five.
+    time.sleep(3.7)
     with db.lock(key, wait=0):
         assert count_waiters(db, key) == 0
 

@@ -71,6 +71,9 @@ pub enum LockError<E> {
     /// The key has a value that is not a lock.
     #[error("the key has data, so it cannot be locked; use a separate key for the lock")]
     Data,
+    /// The key of the queue has a value that is not a queue.
+    #[error("the lock needs its key with the suffix #dunlin-queue for its waiters, but that has data; use another key")]
+    QueueData,
     /// A renewal has found another holder or none.
     #[error("the lock has expired or was deleted, so another client may hold it")]
     Lost,

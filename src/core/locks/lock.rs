@@ -88,6 +88,7 @@ impl<K: LockKeys> Lock<K> {
             match found {
                 Ok(Found::Own(lease)) => return Ok(lease),
                 Ok(Found::Data) => return Err(LockError::Data),
+                Ok(_) if self.waiter.has_data() => return Err(LockError::QueueData),
                 Ok(_) => {}
                 Err(error)
                     if matches!(K::failure_of(&error), Some(Failure::Transaction(TransactionError::Locked(_)))) =>

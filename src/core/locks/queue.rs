@@ -30,6 +30,8 @@ pub(super) struct Queue {
     revision: u64,
     /// The time of each waiter's last renewal. A time is the expiry that a write gave the key.
     waiters: BTreeMap<Ticket, u64>,
+    /// Whether the key has another value than a queue, which no waiter may replace.
+    pub(super) has_data: bool,
 }
 
 impl Queue {
@@ -38,10 +40,10 @@ impl Queue {
         let now = stored.and_then(|stored| stored.expires_at).map_or(0, |time| time.0);
         self.revision = revision_of(stored);
         self.waiters.clear();
-        // An invalid value counts as empty, and the waiters enter again.
-        let entries: Vec<(u64, u32, u64)> =
-            stored.and_then(|stored| serde_json::from_slice(&stored.value).ok()).unwrap_or_default();
-        for (revision, id, renewed) in entries {
+        let entries: Option<Vec<(u64, u32, u64)>> =
+            stored.filter(|stored| stored.is_lock).and_then(|stored| serde_json::from_slice(&stored.value).ok());
+        self.has_data = stored.is_some() && entries.is_none();
+        for (revision, id, renewed) in entries.unwrap_or_default() {
             let renewed = if renewed == NOW { now } else { renewed };
             if now.saturating_sub(renewed) < LEASE_MS {
                 self.waiters.insert(Ticket { revision, id }, renewed);

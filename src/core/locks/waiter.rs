@@ -66,6 +66,11 @@ impl<K: LockKeys> Waiter<K> {
         self.read().await.is_ok() && self.queue.revision() != 0
     }
 
+    /// Returns whether the last read has found data in place of the queue.
+    pub(super) fn has_data(&self) -> bool {
+        self.queue.has_data
+    }
+
     /// Joins the queue if necessary. Returns true when all earlier waiters have left it and the lock has no holder, and
     /// false at the `deadline`.
     pub(super) async fn await_turn(&mut self, deadline: Time) -> Result<bool, K::Error> {
@@ -171,6 +176,10 @@ impl<K: LockKeys> Waiter<K> {
 
     /// Stores the queue unless another waiter has changed it, and reads it back. Returns whether it was stored.
     async fn write(&mut self, ticket: Ticket) -> Result<bool, K::Error> {
+        // Until its request ends, the waiter tries the lock out of order.
+        if self.queue.has_data {
+            return Ok(true);
+        }
         let operation = match self.queue.encode(ticket) {
             Some(value) => Write::Put(value.into(), QUEUE_TTL_MS),
             None => Write::Delete,

@@ -215,6 +215,8 @@ pub enum Comparison {
     Condition(Condition),
     /// The key has a value that matches, as in a query.
     Where(Arc<Filter>),
+    /// The key is a lock with this holder. From cluster version 6.
+    Holder(Bytes),
 }
 
 /// One operation of a one-shot transaction.
@@ -463,7 +465,7 @@ impl Transaction {
     pub(crate) fn keys_needing_space(&self) -> impl Iterator<Item = &Key> {
         let is_renewal = matches!(
             (self.comparisons.as_slice(), self.then.first()),
-            ([(compared, Comparison::Value(value))], Some((key, KeyOperation::Touch(_))))
+            ([(compared, Comparison::Value(value) | Comparison::Holder(value))], Some((key, KeyOperation::Touch(_))))
                 if compared == key && value.len() <= MAX_RENEWED_BYTES
         );
         let others = self.operations().skip(usize::from(is_renewal));

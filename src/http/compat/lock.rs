@@ -9,8 +9,9 @@ use super::output::{json_response, key_body, respond};
 use crate::protocol::problem::Problem;
 use crate::protocol::response::Response;
 use crate::routing::ApiRequest;
-use dunlin_api::{Code, CompatResponse, Consistency};
+use dunlin_api::{Code, CompatResponse, Consistency, LOCK_TYPE};
 use dunlin_model::base::Key;
+use dunlin_model::causal::Content;
 use dunlin_service::kv::{
     GetRequest, Operation, Preconditions, Purpose, RequestOptions, ServiceError, ValueAttributes, Write, WriteRequest,
 };
@@ -76,11 +77,11 @@ async fn change(request: &ApiRequest, action: Action) -> Result<Response, Proble
         .map_err(|error| Problem::new(Code::RequestMalformed, format!("invalid request body: {error}")))?;
     for _ in 0..MAX_ATTEMPTS {
         let read = service.get(caller, GetRequest::new(key.clone(), options)).await.result?;
-        let holder = read.selected().first().map(|holder| &holder.content.value);
+        let holder = read.selected().first().map(|holder| &holder.content);
         if let Some(holder) = holder
             && stored_id(holder)? != id
         {
-            let mut response = json_response(holder.clone());
+            let mut response = json_response(holder.value.clone());
             *response.status_mut() = StatusCode::CONFLICT;
             return Ok(response);
         }
@@ -109,7 +110,8 @@ fn strong_key(request: &ApiRequest) -> Result<Key, Problem> {
     Ok(key)
 }
 
-fn stored_id(value: &[u8]) -> Result<String, Problem> {
-    let invalid = |_| Problem::invalid_parameter("key", "has a value that is not a lock", &["an unused key"]);
-    serde_json::from_slice(value).map(|LockHolder { id }| id).map_err(invalid)
+fn stored_id(content: &Content) -> Result<String, Problem> {
+    let invalid = || Problem::invalid_parameter("key", "has a value that is not a lock", &["an unused key"]);
+    let holder = serde_json::from_slice(&content.value).ok().filter(|_| content.content_type == LOCK_TYPE);
+    holder.map(|LockHolder { id }| id).ok_or_else(invalid)
 }

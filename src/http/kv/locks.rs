@@ -116,7 +116,7 @@ fn problem(error: LockError<ServiceError>) -> Problem {
     match error {
         LockError::Held => Problem::new(Code::LockHeld, detail).retryable(),
         LockError::Permanent => Problem::new(Code::LockHeld, detail).not_retryable(),
-        LockError::Data => Problem::new(Code::WrongType, detail).not_retryable(),
+        LockError::Data | LockError::QueueData => Problem::new(Code::WrongType, detail).not_retryable(),
         LockError::Lost => Problem::new(Code::LockLost, detail).not_retryable(),
         LockError::Interrupted => ServiceError::ShuttingDown.into(),
         LockError::Keys(error) => error.into(),

@@ -14,7 +14,7 @@ use dunlin_core::client::NodeClient;
 use dunlin_core::locks::{Lock, LockKeys, Stored, Write};
 use dunlin_core::replication::{Comparison, Failure, TransactionError};
 use dunlin_model::base::limits::MAX_KEY_BYTES;
-use dunlin_model::base::{Key, KeyPrefix};
+use dunlin_model::base::{ClusterVersion, Key, KeyPrefix};
 use dunlin_model::register::LOCK_QUEUE_SUFFIX;
 use ring::digest::{SHA256, digest};
 
@@ -60,6 +60,12 @@ impl<'a> CallerKeys<'a> {
         write: Write,
         charging: Charging,
     ) -> Result<(bool, Option<Stored>), ServiceError> {
+        // Data that equals the holder is no lock. Nodes of release 0.4.0 cannot compare that.
+        let version = self.service.core().view().layouts.newest().cluster_version;
+        let comparison = match comparison {
+            Comparison::Value(holder) if version >= ClusterVersion::V6 => Comparison::Holder(holder),
+            other => other,
+        };
         let write = match write {
             Write::Put(value, ttl_ms) => kv::Write::Put(ValueAttributes::of_lock().expiring_after(ttl_ms), value),
             Write::Touch(ttl_ms) => kv::Write::Touch(Some(ttl_ms)),

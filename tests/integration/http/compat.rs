@@ -130,7 +130,12 @@ fn lock_has_one_holder_until_that_holder_releases_it() {
     for (method, id) in [(Method::PUT, holder), (Method::DELETE, holder), (Method::DELETE, holder), (Method::PUT, 9)] {
         assert_eq!(send(method, "strong/l", id).status, 200);
     }
-    assert_eq!(cluster.send(Request::put(b"strong/state", "{}").query("ID", "9")).status, 201);
-    assert_eq!(send(Method::DELETE, "strong/state", 9).code().unwrap(), "parameter_invalid");
+    for state in ["{}", r#"{"ID": "9"}"#, r#"{"ID": "8"}"#] {
+        assert!(cluster.send(Request::put(b"strong/state", state).query("ID", "9")).status.is_success());
+        for method in [Method::PUT, Method::DELETE] {
+            assert_eq!(send(method, "strong/state", 9).code().unwrap(), "parameter_invalid");
+        }
+        assert_eq!(cluster.send(Request::get(b"strong/state")).body, state);
+    }
     assert_eq!(send(Method::PUT, "eventual", 9).code().unwrap(), "not_strong");
 }

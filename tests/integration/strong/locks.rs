@@ -3,7 +3,7 @@
 use super::fixture::*;
 use crate::support::manual_cluster::Node;
 use crate::support::process::wait_for;
-use crate::support::requests::expect;
+use crate::support::requests::{expect, with_header};
 use dunlin_client::Response;
 use serde_json::{Value, json};
 
@@ -32,6 +32,7 @@ fn lock_has_one_holder_and_serves_waiters_in_order_at_any_node() {
     check_order(&nodes);
     check_holder_that_writes_the_key(&nodes[0]);
     check_lock_is_not_data(&nodes[0]);
+    check_data_at_the_key_of_the_queue(&nodes[0]);
     check_refusals(&nodes[0]);
 }
 
@@ -51,6 +52,10 @@ fn check_lock_is_not_data(node: &Node) {
         assert_eq!(expect(422, node.send(request)).code().unwrap(), "key_is_lock");
     }
     expect(404, node.send(get("other")));
+    let exclusive = expect(201, node.send(post("/transactions", &json!({"exclusive": "lock"})))).json().unwrap();
+    let id = exclusive["id"].as_str().unwrap();
+    expect(204, node.send(with_header(put("lock", "data"), "dunlin-transaction", id)));
+    assert_eq!(node.send(post(&format!("/transactions/{id}/commit"), &Value::Null)).code().unwrap(), "key_is_lock");
     let read = expect(200, node.send(txn(json!([{"op": "get", "key": "lock"}])))).json().unwrap();
     assert_eq!(read["results"][0]["problem"]["code"], "key_is_lock");
     assert_eq!(revision(call(node, "renew", "7", json!({"ttl": "1h"}))), held);
@@ -115,6 +120,20 @@ fn check_holder_that_writes_the_key(node: &Node) {
     assert!(release(node, "new"));
 }
 
+fn check_data_at_the_key_of_the_queue(node: &Node) {
+    let held = revision(call(node, "acquire", "ada", json!({"ttl": "1h"})));
+    let assert_refused = |holder| {
+        assert_eq!(expect(409, call(node, "acquire", holder, json!({"wait": "10m"}))).code().unwrap(), "wrong_type");
+    };
+    expect(201, node.send(put("lock#dunlin-queue", "[]")));
+    assert_refused("bob");
+    assert_eq!(revision(call(node, "renew", "ada", json!({"ttl": "1h"}))), held);
+    assert!(release(node, "ada"));
+    assert_refused("ada");
+    assert_eq!(node.send(get("lock#dunlin-queue")).body, "[]");
+    expect(204, node.send(delete("lock#dunlin-queue")));
+}
+
 fn check_refusals(node: &Node) {
     for body in [json!({"ttl": "none"}), json!({"ttl": null}), json!({"wait": "11m"}), json!({"key_b64": "YQ=="})] {
         expect(400, call(node, "acquire", "ada", body));
@@ -122,5 +141,7 @@ fn check_refusals(node: &Node) {
     expect(400, call(node, "acquire", "", json!({})));
     expect(201, node.send(put("lock", "data")));
     assert_eq!(expect(409, call(node, "acquire", "data", json!({}))).json().unwrap()["retryable"], false);
-    assert_eq!(node.send(get("lock")).header("dunlin-expires-at"), None);
+    assert_eq!(call(node, "renew", "data", json!({"ttl": "1h"})).code().unwrap(), "lock_lost");
+    assert!(!release(node, "data"));
+    assert_eq!(expect(200, node.send(get("lock"))).header("dunlin-expires-at"), None);
 }

@@ -5,7 +5,7 @@ use dunlin_model::base::limits::MAX_EXAMINED_BYTES;
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
 use dunlin_model::causal::{Content, Version};
 use dunlin_model::filter::{Filter, Matcher};
-use dunlin_model::register::{revision_of, state_of};
+use dunlin_model::register::{LOCK_TYPE, revision_of, state_of};
 use dunlin_store::is_opaque;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -27,7 +27,10 @@ pub(super) fn all_hold(
     for (key, comparison) in comparisons {
         let version = values.get(key);
         all_hold &= match (comparison, version.map(|version| &*version.content)) {
-            (Comparison::Value(_) | Comparison::Where(_), None) => false,
+            (Comparison::Value(_) | Comparison::Where(_) | Comparison::Holder(_), None) => false,
+            (Comparison::Holder(holder), Some(content)) => {
+                content.content_type == LOCK_TYPE && content.value == *holder
+            }
             (Comparison::Value(value), Some(content)) => !content.is_chunked() && content.value == *value,
             (Comparison::Where(filter), Some(content)) => matches(key, filter, content, &examined_bytes)?,
             (Comparison::Revision(revision), _) => revision_of(version) == *revision,

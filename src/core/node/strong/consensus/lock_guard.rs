@@ -17,7 +17,9 @@ pub(super) fn check_locks(view: &View, transaction: &Transaction, values: &Value
     let names_holder = |key: &Key| {
         let mut comparisons = transaction.comparisons.iter();
         succeeded
-            && comparisons.any(|(compared, comparison)| compared == key && matches!(comparison, Comparison::Value(_)))
+            && comparisons.any(|(compared, comparison)| {
+                compared == key && matches!(comparison, Comparison::Value(_) | Comparison::Holder(_))
+            })
     };
     for (key, operation) in if succeeded { &transaction.then } else { &transaction.otherwise } {
         match operation {

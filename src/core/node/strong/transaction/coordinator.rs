@@ -461,7 +461,7 @@ fn patch_bytes(transaction: &Transaction) -> usize {
 /// Returns whether a transaction may be sent to a peer. Its size limit excludes metadata and compared values.
 fn fits_in_message(transaction: &Transaction) -> bool {
     let compared = transaction.comparisons.iter().map(|(_, comparison)| match comparison {
-        Comparison::Value(value) => value.len(),
+        Comparison::Value(value) | Comparison::Holder(value) => value.len(),
         Comparison::Where(filter) => filter.bytes(),
         _ => 0,
     });

@@ -423,6 +423,8 @@ impl Interactive {
             Err(failure) if failure.nothing_written() && (self.exclusive.is_none() || failure == Failure::DiskFull) => {
                 return Err(failure);
             }
+            // Another attempt would fail too.
+            Err(refused @ Failure::Transaction(TransactionError::IsLock(_))) => Err(refused),
             // Without writes, an unknown outcome is as good as an abort.
             Err(failure) if failure.nothing_written() || self.buffer.latest().is_empty() => {
                 Err(TransactionError::Conflict.into())
