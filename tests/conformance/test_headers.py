@@ -110,11 +110,14 @@ def test_date_never_hides_a_write_of_the_same_second(node: Node, key: str) -> No
 
 
 def test_date_of_a_settled_value_validates_it_until_the_next_write(node: Node, key: str) -> None:
+    started = time.monotonic()
     early = str(node.put(key, "old")["last-modified"])
     deadline = time.monotonic() + 30
     while (date := str(node.request("GET", key)["last-modified"])) == early:
         assert time.monotonic() < deadline
         time.sleep(0.1)
+    # Until its timeout of two seconds, another write from the same second could still have arrived.
+    assert time.monotonic() - started >= 1.9
     assert node.request("GET", key, {"Cache-Control": "no-cache"})["last-modified"] == early
     assert node.request("GET", key, {"If-Modified-Since": early}).status == 200
     assert node.request("GET", key, {"If-Modified-Since": date}).status == 304

@@ -20,7 +20,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use dunlin_api::header::{CONSISTENCY, IDEMPOTENCY_KEY, TYPE};
 use dunlin_api::{Code, Consistency, GeneratedKey, Role, Siblings, Timestamp, text_or_base64};
-use dunlin_model::base::Key;
+use dunlin_model::base::{Key, WallTime};
 use dunlin_model::filter::Patch;
 use dunlin_service::auth::Caller;
 use dunlin_service::kv::{
@@ -151,9 +151,11 @@ fn apply_dates(state: &HttpState, head: &Parts, read: &mut ReadResponse<'_>, acc
 /// Gives a cache a `Last-Modified` with which it can get a 304. Other clients compare the date between responses, so theirs
 /// must not change.
 fn set_exact_date(response: &mut Response, state: &HttpState, head: &Parts, read: &ReadResponse<'_>) {
+    // A write gets its time when it starts, and can take until its timeout to become visible.
+    let settled = || WallTime(state.service.now().0.saturating_sub(state.service.defaults().timeout_ms));
     if response.status() == StatusCode::OK
         && !caching::bypasses_caches(&head.headers)
-        && let Some(date) = read.exact_date(state.service.now()).map(Timestamp).and_then(last_modified::value)
+        && let Some(date) = read.exact_date(settled()).map(Timestamp).and_then(last_modified::value)
     {
         response::set(response, LAST_MODIFIED, date);
     }

@@ -225,14 +225,14 @@ impl ReadResponse<'_> {
         self.view.token(&self.secrets.signing(), &self.key, returned.into_iter())
     }
 
-    /// Returns a date that stands for the value alone: its write time, rounded up to a second. There is none while another
-    /// write could get the same date, or if a sibling from the following second could have outlived its winner (race rule).
-    pub fn exact_date(&self, now: WallTime) -> Option<WallTime> {
+    /// Returns a date that stands for the value alone: its write time, rounded up to a second. All writes from before
+    /// `settled` must have arrived. There is none while another write could get the same date, or if a sibling from the
+    /// following second could have outlived its winner (race rule).
+    pub fn exact_date(&self, settled: WallTime) -> Option<WallTime> {
         let Sibling { dot, content, .. } = self.only_value()?;
-        let written_ms = content.written_at.wall().0;
+        let date = WallTime((content.written_at.wall().0 / SECOND_MS + 1) * SECOND_MS);
         let is_plain = content.mode == WriteMode::Plain && self.selection == Selection::All;
-        let is_exact = (dot.actor == Actor::STRONG || is_plain) && now.0.saturating_sub(written_ms) >= SECOND_MS;
-        is_exact.then(|| WallTime((written_ms / SECOND_MS + 1) * SECOND_MS))
+        ((dot.actor == Actor::STRONG || is_plain) && date <= settled).then_some(date)
     }
 
     /// Changes the status to [`ReadStatus::NotModified`] if a client whose copy has this `date` has the current value.
