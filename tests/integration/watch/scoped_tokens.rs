@@ -237,3 +237,26 @@ fn every_acknowledged_vote_counts_once() {
         expect(504, cluster.send(bearer(stranger, commit)));
     }
 }
+
+#[test]
+fn renewed_token_is_not_told_that_a_running_commit_has_failed() {
+    let cluster = Cluster::start_with_strong_namespace(1, |_| {});
+    let scope = json!({"prefix": "strong/", "role": "write", "ttl": "1h"});
+    let [first, renewed] = [(); 2].map(|()| created(cluster.send(post("/auth/scoped-tokens", &scope)), "token"));
+    let id = created(cluster.send(bearer(&first, post("/transactions", &json!({"ttl": "1h"})))), "id");
+    let write = with_header(Request::put(b"strong/votes", "1"), "dunlin-transaction", &id);
+    assert!(cluster.send(bearer(&first, write)).status.is_success());
+    let pause = json!({"exclusive": "strong/", "pause_writers": true, "ttl": "1h"});
+    let pause = created(cluster.send(post("/transactions", &pause)), "id");
+    let commit = |token: &str| {
+        let request = Request::raw(Method::POST, format!("/transactions/{id}/commit")).query("timeout", "50s");
+        cluster.send(bearer(token, request)).status.as_u16()
+    };
+    assert_eq!(commit(&renewed), 404);
+    std::thread::scope(|scope| {
+        let running = scope.spawn(|| commit(&first));
+        wait_for("the commit to begin", || (commit(&renewed) == 504).then_some(()));
+        expect(204, cluster.send(Request::raw(Method::DELETE, format!("/transactions/{pause}"))));
+        assert_eq!(running.join().unwrap(), 200);
+    });
+}

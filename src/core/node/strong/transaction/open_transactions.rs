@@ -13,7 +13,7 @@ use dunlin_model::base::limits::{MAX_OPEN_TRANSACTION_BYTES, MAX_OPEN_TRANSACTIO
 use dunlin_model::base::{NodeId, Shares, Tenant};
 use dunlin_model::register::revision_at;
 use futures_channel::mpsc::{Receiver, Sender, channel};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 /// Maximum number of requests that wait for one transaction. Further requests fail as overloaded.
@@ -42,6 +42,8 @@ struct Table {
     last: TransactionId,
     /// Each transaction, its queue, and its memory in bytes.
     open: BTreeMap<u64, (OpenTransaction, Sender<Waiting>, usize)>,
+    /// The open transactions whose owner has sent a commit.
+    ending: BTreeSet<u64>,
     count: Shares,
     memory: Shares,
     committing: NodeLimit,
@@ -106,6 +108,7 @@ impl OpenTransactions {
         Self(Arc::new(Mutex::new(Table {
             last,
             open: BTreeMap::new(),
+            ending: BTreeSet::new(),
             committing: NodeLimit::new(MAX_COMMITTING_BYTES),
             count: Shares::new(MAX_OPEN_TRANSACTIONS),
             memory: Shares::new(MAX_OPEN_TRANSACTION_BYTES),
@@ -180,6 +183,7 @@ impl OpenTransactions {
     pub(super) fn end(&self, id: TransactionId, committed: Option<Outcome>) {
         let mut table = lock(&self.0);
         let Some((summary, _, bytes)) = table.open.remove(&id.number) else { return };
+        table.ending.remove(&id.number);
         table.count.remove(Tenant::named(&summary.user), 1);
         table.memory.remove(Tenant::named(&summary.user), bytes);
         table.ended.insert(id.number, summary.user, committed.unwrap_or_else(not_found));
@@ -201,14 +205,20 @@ impl OpenTransactions {
                 Outcome::Failed(unavailable(&interactive, TransactionError::NotFound))
             }
             (Some((summary, queue, _)), _) if is_allowed(&summary.user) => {
+                if is_commit {
+                    table.ending.insert(id.number);
+                }
                 match queue.try_send(Waiting { request, caller, operation: interactive.operation }) {
                     Ok(()) => return,
                     Err(_) => Outcome::Failed(Failure::Overloaded),
                 }
             }
             (None, Some((user, outcome))) if is_commit && is_allowed(user) => outcome.clone(),
-            // The outcome is forgotten, or the client has changed its credential.
-            (None, _) if (1..=table.last.number).contains(&id.number) => {
+            // The outcome is forgotten, or the client has changed its credential since its first commit.
+            (open, _)
+                if (1..=table.last.number).contains(&id.number)
+                    && (open.is_none() || table.ending.contains(&id.number)) =>
+            {
                 Outcome::Failed(unavailable(&interactive, TransactionError::NotFound))
             }
             _ => not_found(),
