@@ -3,7 +3,7 @@
 use crate::admission::AdmissionService;
 use crate::join::JoinServer;
 use crate::layouts::service::LayoutService;
-use crate::policies::{AccessAdmin, BackupRecords};
+use crate::policies::{AccessAdmin, BackupRecords, Claims};
 use crate::prefixes::PrefixAdmin;
 use dunlin_host::data_dir::DataDir;
 use dunlin_host::settings::Settings;
@@ -21,6 +21,8 @@ pub struct AdminServices {
     pub admission: Arc<AdmissionService>,
     /// Records completed backups.
     pub backups: BackupRecords,
+    /// Orders the conditional creations of users and namespaces.
+    pub claims: Claims,
     /// The recent measurements and events of all nodes.
     pub history: Arc<ClusterHistory>,
     /// Creates tickets.
@@ -45,8 +47,10 @@ impl AdminServices {
         issuer: Arc<JoinServer>,
     ) -> AdminServices {
         let AdmissionService { control, cluster, .. } = &*admission;
+        let me = cluster.borrow().view.me;
         AdminServices {
             backups: BackupRecords::new(control.clone(), cluster.clone()),
+            claims: access.claims(me),
             layouts: LayoutService::new(control.clone(), cluster.clone(), drivers, settings, directory),
             prefixes: PrefixAdmin::new(control.clone(), cluster.clone(), settings),
             reports: Arc::clone(&drivers.reports),

@@ -98,7 +98,7 @@ pub(super) async fn set_user(request: ApiRequest) -> Result<Response, Problem> {
     let change = json!({"user": name, "set": user.redacted()});
     let admin = granting_admin(&request).await?;
     if only_creates(&request) {
-        admin.create_user(&name, user).await?;
+        request.state.admin()?.claims.create_alone(&name, admin.create_user(&name, user)).await?;
     } else {
         admin.set_user(&name, user).await?;
     }

@@ -14,7 +14,7 @@ use dunlin_api::{
     NamespacePatch, NamespaceRequest, Namespaces, Role, SCHEMA_FIELDS, ValueType,
 };
 use dunlin_core::replication::{Options, Sloppiness};
-use dunlin_model::policy::{KeyPrefix, MAX_DOCUMENT_BYTES, Namespace, PolicyEdit};
+use dunlin_model::policy::{KeyPrefix, MAX_DOCUMENT_BYTES, Namespace, PolicyEdit, namespace_entry_name};
 use dunlin_model::ring::{Layout, SchemaChange};
 use dunlin_service::kv::KeyValueService;
 use dunlin_service::policies::AccessError;
@@ -23,7 +23,6 @@ use dunlin_service::usage::UsageScope;
 use hyper::StatusCode;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use tokio::sync::Mutex;
 
 /// Large enough for the maximum number of indexes.
 const MAX_BODY_BYTES: usize = 64 << 10;
@@ -204,14 +203,24 @@ pub(super) async fn remove_namespace(request: ApiRequest) -> Result<Response, Pr
 }
 
 async fn patch_namespace(request: &ApiRequest, patch: NamespacePatch, removals: Removals) -> Result<Response, Problem> {
-    /// Held from the check that a namespace is absent until it exists.
-    static CREATING: Mutex<()> = Mutex::const_new(());
     check_no_wildcard(request.raw_path_parameter())?;
     let prefix = prefix(request)?;
-    let creating = if only_creates(request) { Some(CREATING.lock().await) } else { None };
-    if creating.is_some() {
-        check_absent(request, &prefix)?;
+    if !only_creates(request) {
+        return apply_patch(request, prefix, patch, removals).await;
     }
+    let create = async {
+        check_absent(request, &prefix)?;
+        apply_patch(request, prefix.clone(), patch, removals).await
+    };
+    request.state.admin()?.claims.create_alone(&namespace_entry_name(&prefix), create).await
+}
+
+async fn apply_patch(
+    request: &ApiRequest,
+    prefix: KeyPrefix,
+    patch: NamespacePatch,
+    removals: Removals,
+) -> Result<Response, Problem> {
     let mut change = patch.0.clone();
     change.retain(|name, _| SCHEMA_FIELDS.contains(&name.as_str()));
     let plan =

@@ -444,7 +444,7 @@ impl From<AccessError> for Problem {
             AccessError::Policy(PolicyError::NotDurable { acks, required }) => {
                 return Problem::new(Code::OutcomeUnknown, error.to_string()).in_doubt().quorum(*required, *acks);
             }
-            AccessError::ShuttingDown | AccessError::WritesInProgress => Code::NotReady,
+            AccessError::ShuttingDown | AccessError::WritesInProgress | AccessError::Undecided => Code::NotReady,
         };
         Problem::new(code, error.to_string())
     }

@@ -237,6 +237,10 @@ impl AccessRules {
         self.policies.version(policy)
     }
 
+    pub(crate) fn policies(&self) -> &Policies {
+        &self.policies
+    }
+
     pub(super) fn signing_salt(&self) -> &[u8; 32] {
         &self.signing_salt
     }

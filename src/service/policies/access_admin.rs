@@ -1,5 +1,6 @@
 //! Creates, changes and removes users, tokens and namespaces.
 
+use super::claims::Claims;
 use super::entries::{
     Edits, MAX_REMOVED_USERS, certificate_entries, check_grant_list, check_user_name, import_edits, to_text,
 };
@@ -13,7 +14,7 @@ use crate::kv::MAX_TTL_MS;
 use crate::prefixes::Switch;
 use dunlin_api::{Consistency, Grant, NewToken, RestoreMarker, Role, TokenRequest, UserRequest};
 use dunlin_host::tls::client_certificate::ClientCertificate;
-use dunlin_model::base::WallTime;
+use dunlin_model::base::{NodeId, WallTime};
 use dunlin_model::filter::Pointer;
 use dunlin_model::policy::{
     AUTHENTICATION_ENTRY, INHERITS_FIELD, KeyPrefix, Namespace, PolicyEdit, PolicyError, namespace_entry_name,
@@ -83,6 +84,10 @@ impl AccessAdmin {
     /// Creates the service, which changes policies through `control`.
     pub fn new(control: ControlHandle, authenticator: Arc<Authenticator>, clock: ClusterClock) -> AccessAdmin {
         AccessAdmin { checking: Mutex::new(()), clock, control, authenticator }
+    }
+
+    pub(crate) fn claims(&self, me: NodeId) -> Claims {
+        Claims::new(me, self.control.clone(), Arc::clone(&self.authenticator), self.clock.clone())
     }
 
     /// Checks with a majority of the nodes that `caller` still has its access, so that it may grant access to others.

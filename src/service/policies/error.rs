@@ -12,6 +12,12 @@ pub enum AccessError {
     /// The user or namespace that was to be created exists.
     #[error("{0} already exists, so nothing was changed")]
     Exists(String),
+    /// A conditional creation could not exclude those of other nodes.
+    #[error(
+        "nothing was created, because this node cannot reach a majority of the nodes, or another node is creating the \
+         same name; retry"
+    )]
+    Undecided,
     /// The request is invalid.
     #[error("{0}")]
     Invalid(String),

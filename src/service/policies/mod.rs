@@ -2,11 +2,13 @@
 
 mod access_admin;
 mod backups;
+mod claims;
 mod entries;
 mod error;
 mod majority;
 
 pub use access_admin::AccessAdmin;
 pub use backups::BackupRecords;
+pub use claims::Claims;
 pub use error::AccessError;
 pub use majority::follow_majority;

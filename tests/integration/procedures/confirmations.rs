@@ -1,7 +1,8 @@
 //! Changes that need a confirmation, and creations that must not overwrite.
 
 use crate::support::commands::{fails, path, send, succeeds};
-use crate::support::manual_cluster::single_node;
+use crate::support::manual_cluster::{Cluster, Node, free_port_pair, make_strong, single_node};
+use crate::support::process::wait_for;
 use crate::support::requests::{expect, expect_problem, set_namespace, with_header};
 use dunlin_client::{Method, Request};
 use serde_json::{Value, json};
@@ -83,9 +84,14 @@ fn commands_confirm_with_force() {
 
 #[test]
 fn one_of_several_conditional_creations_succeeds() {
-    let (cluster, node) = single_node(&[]);
-    let admin = std::fs::read_to_string(cluster.home().join("a/data/admin-token")).unwrap();
-    let authorization = format!("Bearer {}", admin.trim());
+    let cluster = Cluster::init(&["a", "b", "c"].map(|name| (name, free_port_pair())));
+    let nodes = ["a", "b", "c"].map(|name| cluster.serve(name, &[]));
+    for node in &nodes {
+        node.wait_ready().wait_for_members(&["a", "b", "c"]);
+    }
+    make_strong(&nodes[0], "connected/");
+    let token = succeeds(&["token", "create", "--role", "admin", "--url", &nodes[0].url()]);
+    let authorization = format!("Bearer {}", token.lines().next().unwrap());
     let namespace = json!({"consistency": "strong"});
     let user = json!({"password": "long enough", "grants": [{"role": "admin"}]});
     for request in [
@@ -94,11 +100,14 @@ fn one_of_several_conditional_creations_succeeds() {
         Request::raw(Method::PUT, "/admin/users/ada").json(&user),
     ] {
         let request = with_header(with_header(request, "if-none-match", "*"), "authorization", &authorization);
+        let create = |node: &Node| {
+            wait_for("a decision", || Some(node.send(request.clone()).status.as_u16()).filter(|status| *status != 503))
+        };
         let mut statuses = std::thread::scope(|scope| {
-            let senders = [(); 3].map(|()| scope.spawn(|| node.send(request.clone()).status.as_u16()));
+            let senders = [0, 0, 1, 2].map(|number| &nodes[number]).map(|node| scope.spawn(|| create(node)));
             senders.map(|sender| sender.join().unwrap())
         });
         statuses.sort_unstable();
-        assert!(matches!(statuses, [200 | 204, 412, 412]), "{request:?}: {statuses:?}");
+        assert!(matches!(statuses, [200 | 204, 412, 412, 412]), "{request:?}: {statuses:?}");
     }
 }
