@@ -14,7 +14,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: no node can be scraped
-          description: All nodes are down, are missing from service discovery, or reject the token of Prometheus.
+          description: All nodes are down, lack a majority, are missing from service discovery, or reject the token.
 
       - alert: DunlinNodeMissing
         expr: max(dunlin_layout_nodes) - count(up{job="dunlin"}) > 0

@@ -198,3 +198,11 @@ def test_view_of_a_node_without_contact_is_not_shown_as_the_clusters(page: Page)
         expect(health).to_contain_text(f"{HEALTHY}node1 has no contact with node2 and node3, which are up.")
         expect(health).not_to_contain_text("dead")
         page.unroute_all(behavior="ignoreErrors")
+
+
+def test_overview_stays_when_the_node_refuses_its_reports(admin: Console) -> None:
+    expect(admin.region("Recent events")).to_be_visible()
+    admin.page.route(re.compile("/cluster/nodes$"), lambda route: route.fulfill(status=503, json={"code": "not_ready"}))
+    expect(admin.region("Recent events")).to_have_count(0)
+    expect(admin.region("Health")).to_contain_text("nodes are up")
+    admin.page.unroute_all(behavior="ignoreErrors")

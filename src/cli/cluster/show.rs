@@ -47,11 +47,18 @@ impl Status {
             return self.admin.check_ready();
         }
         let reports = self.admin.send(Method::GET, "/cluster/nodes", None)?;
+        let note = match reports.status {
+            StatusCode::FORBIDDEN => {
+                "hints, transfers, memory and the problems of other nodes are shown only to the metrics role\n"
+            }
+            _ => {
+                "the reports of the nodes are unavailable; without a majority, only this node's admin-token gets them\n"
+            }
+        };
         let reports: Option<NodeReports> = match reports.status {
-            StatusCode::FORBIDDEN => None,
+            StatusCode::FORBIDDEN | StatusCode::SERVICE_UNAVAILABLE => None,
             _ => Some(self.admin.parse("/cluster/nodes", &reports)?),
         };
-        let note = "hints, transfers, memory and the problems of other nodes are shown only to the metrics role\n";
         self.admin.print("/cluster", |status| match &reports {
             Some(reports) => {
                 status_table(status) + &problems(status, reports) + &busiest_callers(&status.busiest_callers)

@@ -71,7 +71,8 @@ pub(super) async fn get_cluster(request: ApiRequest) -> Response {
     } else if let Some(admin) = &request.state.admin {
         status.certificate_problems = admin.admission.certificate_problems();
     }
-    if request.caller.authorize(Role::Admin, b"").is_err() {
+    if request.caller.authorize(Role::Admin, b"").and(service.authenticator().check_majority(&request.caller)).is_err()
+    {
         status.outliers.redact();
     } else if let Some(admin) = &request.state.admin {
         status.busiest_callers = admin.history.busiest_callers();

@@ -65,7 +65,8 @@ fn authorize(state: &HttpState, endpoint: &Endpoint, head: &Parts, caller: &Call
     if endpoint.scope == Scope::AllKeys || !caller.has_role(endpoint.role) {
         caller.authorize(endpoint.role, b"")?;
     }
-    if endpoint.role == Role::Admin {
+    // The clients of keys with weak quorums still need the other routes of the metrics role, to find the nodes.
+    if endpoint.role == Role::Admin || (endpoint.role == Role::Metrics && endpoint.scope == Scope::AllKeys) {
         state.service.authenticator().check_majority(caller)?;
     }
     // The credentials may have been revoked while this node was down, and an admin's change reaches all nodes.

@@ -5,6 +5,7 @@ use crate::auth::{AccessDenied, Caller};
 use dunlin_api::{Consistency, Role};
 use dunlin_core::replication::Sloppiness;
 use dunlin_model::base::{Key, KeyPrefix};
+use dunlin_model::policy::Quorum;
 
 /// The access of one caller to the keys.
 pub(crate) struct KeyAccess<'a> {
@@ -50,8 +51,13 @@ impl<'a> KeyAccess<'a> {
     /// do not count, because the holder of a revoked credential chooses them.
     fn has_weak_quorums(&self, prefix: &[u8]) -> bool {
         let defaults = self.service.defaults_of(prefix);
-        let replicas = self.service.core().status().replicas;
-        let is_partial = [defaults.r, defaults.w].iter().any(|quorum| quorum.at_least_majority(replicas) != *quorum);
+        let status = self.service.core().status();
+        let is_partial = [defaults.r, defaults.w].into_iter().any(|quorum| match quorum {
+            Quorum::LocalMajority => {
+                status.members.iter().zip(status.members.iter().skip(1)).any(|(one, next)| one.zone != next.zone)
+            }
+            _ => quorum.at_least_majority(status.replicas) != quorum,
+        });
         let is_eventual = self.service.core().consistency().of(prefix) == Consistency::Eventual;
         is_eventual && (is_partial || defaults.sloppiness == Sloppiness::Sloppy)
     }

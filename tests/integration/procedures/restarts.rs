@@ -118,6 +118,7 @@ fn node_without_a_majority_grants_nothing_and_serves_only_weak_quorums() {
     let [node, b, c] = start_and_write(&cluster);
     let url = node.url();
     succeeds(&["namespace", "set", "cart/", "--r", "1", "--w", "1", "--url", &url]);
+    succeeds(&["namespace", "set", "site/", "--r", "local_quorum", "--w", "local_quorum", "--url", &url]);
     succeeds(&["namespace", "set", "cart/paid/", "--r", "quorum", "--w", "quorum", "--url", &url]);
     let token = succeeds(&["token", "create", "--role", "admin", "--url", &url]);
     let token = format!("Bearer {}", token.lines().next().unwrap());
@@ -132,7 +133,12 @@ fn node_without_a_majority_grants_nothing_and_serves_only_weak_quorums() {
     assert_eq!(status(create()), 503);
     wait_for("the node to stop trusting its tokens", || (status(read()) == 503).then_some(()));
     assert_eq!(status(Request::put(b"key", "forged").query("w", "1").query("r", "1")), 503);
-    assert_eq!(status(Request::raw(Method::GET, "/admin/tokens")), 503);
+    for path in ["/admin/tokens", "/metrics", "/cluster/events", "/kv/site/1?r=1"] {
+        assert_eq!(status(Request::raw(Method::GET, path)), 503, "{path}");
+    }
+    assert_eq!(status(Request::raw(Method::GET, "/cluster/ring")), 200);
+    let report = succeeds(&["cluster", "status", "--url", &url, "--token", token.trim_start_matches("Bearer ")]);
+    assert!(report.contains("down") && report.contains("admin-token"), "{report}");
     let scoped = json!({"prefix": "k", "role": "read", "ttl": "1h"});
     assert_eq!(status(Request::raw(Method::POST, "/auth/scoped-tokens").json(&scoped)), 503);
     assert!(send_as(&token, Request::put(b"cart/1", "book")).status.is_success());

@@ -23,11 +23,14 @@ export const useMonitor = () => useResource(poll, [], POLL_MS);
 
 async function poll(previous) {
   const options = { signal: AbortSignal.timeout(POLL_TIMEOUT_MS) };
-  const hasReports = can('metrics');
-  const [cluster, reports] = await Promise.all([
+  // A node without a majority refuses the reports, but still shows which nodes it cannot reach.
+  const unlessRefused = (error) => (error.status === 503 ? null : Promise.reject(error));
+  const [cluster, fetched] = await Promise.all([
     get('cluster', options),
-    hasReports ? get('cluster/nodes', options) : { nodes: [] },
+    can('metrics') ? get('cluster/nodes', options).catch(unlessRefused) : null,
   ]);
+  const hasReports = fetched !== null;
+  const reports = fetched ?? { nodes: [] };
   const isRingCurrent = previous?.ring.layout_version === cluster.layout_version;
   const ring = isRingCurrent ? previous.ring : await get('cluster/ring', options);
 
