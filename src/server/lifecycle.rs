@@ -4,6 +4,7 @@ use super::control::settings_check::secret_conflict;
 use super::control::task::{ControlContext, LEAVE_GRACE};
 use super::control::thread::{ControlThread, entropy};
 use crate::drain::{drain_on_request, finish_peer_requests};
+use crate::join::probation::{check_probation, failed_probation};
 use crate::service_manager::report_readiness;
 use crate::shard_threads::{ShardThreads, ShardWork, Started};
 use dunlin_core::control::{LayoutReplicator, LayoutTimings, StoreCheck, View};
@@ -53,6 +54,7 @@ use dunlin_service::policies::{AccessAdmin, follow_majority};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -103,7 +105,8 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     let issuer = start_issuer(&settings, &identity, &admission, &transport)?;
     let (thread, detector) =
         ControlThread::start(&settings, &identity, me, &tls, (layouts, runs), sharding.shards(), context)?;
-    let refused = refusal(tls.admission().clone(), Arc::clone(&admission), transport.connected());
+    let refused =
+        refusal(&settings.node.data_dir, tls.admission().clone(), Arc::clone(&admission), transport.connected());
     let endpoints = (Arc::clone(&transport), detector, Arc::clone(&admission));
     tokio::spawn(renew_certificates(certificates, settings.clone(), tls, endpoints, Arc::clone(&metrics)));
 
@@ -144,6 +147,7 @@ fn open_data_directory(settings: &Settings) -> Result<Arc<NodeDisk>, ServeError>
     OpenFiles::prepare_node(settings);
     let disk = open_disk(settings)?;
     unknown_files::report(&disk);
+    check_probation(&settings.node.data_dir)?;
     Ok(disk)
 }
 
@@ -207,14 +211,16 @@ fn log_serving(settings: &Settings, node: NodeId, http: SocketAddr) {
     tracing::info!(%node, name = settings.node.name, %http, %console, "serving");
 }
 
-/// Completes if this node is revoked, or has started with another secret than its peers.
+/// Completes if this node is revoked, has started with another secret than its peers, or has created its cluster by mistake.
 async fn refusal(
+    directory: &Path,
     admission: PeerAdmission,
     service: Arc<AdmissionService>,
     links: watch::Receiver<BTreeMap<NodeId, u64>>,
 ) -> ServeError {
     tokio::select! {
         error = secret_conflict(service.cluster.clone(), Arc::clone(&service.authenticator)) => error,
+        error = failed_probation(directory, admission.clone(), links.clone()) => error,
         error = revocation(admission, service, links) => error,
     }
 }

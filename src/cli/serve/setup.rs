@@ -8,8 +8,8 @@ use dunlin_host::data_dir::identity::check_cluster_version;
 use dunlin_host::process::listener::listen;
 use dunlin_host::settings::{Settings, SettingsError, Sources};
 use dunlin_server::join::{
-    Candidate, DEFAULT_DIRECTORY, DirectoryLock, Founder, Prepared, UnsavedSettings, load_joined_settings, prepare,
-    save_peer_address,
+    Candidate, DEFAULT_DIRECTORY, DirectoryLock, Founder, Prepared, UnsavedSettings, begin_probation,
+    load_joined_settings, prepare, save_peer_address,
 };
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
@@ -130,7 +130,9 @@ impl Setup {
             Step::Create(founder) => {
                 let settings = self.choose_addresses()?;
                 check_vacant(&settings).await?;
-                self.save(founder.create_cluster(&settings)?)?;
+                let unsaved = founder.create_cluster(&settings)?;
+                begin_probation(&settings.node.data_dir)?;
+                self.save(unsaved)?;
                 warn_of_new_cluster(&settings);
             }
             Step::Join(candidate) => self.join(&candidate).await?,

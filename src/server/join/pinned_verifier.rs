@@ -44,7 +44,8 @@ impl ServerCertVerifier for PinnedVerifier {
         }
         let Some(authority) = intermediates.iter().find(|shown| fingerprint(shown) == self.authority) else {
             self.mismatch.store(true, Ordering::Relaxed);
-            return Err(CertificateError::UnknownIssuer.into());
+            // The alert for an unknown CA would make a new cluster take this node for a member of an older one.
+            return Err(CertificateError::NotValidForName.into());
         };
         let mut roots = RootCertStore::empty();
         roots.add(authority.clone().into_owned())?;

@@ -119,6 +119,8 @@ pub const SECRET_FILES: [&str; 2] = ["secret", "secret-previous"];
 pub const JOINING_FILE: &str = "joining";
 /// Exists while the node is creating a new cluster.
 pub const FOUNDING_FILE: &str = "founding";
+/// Exists while a cluster that the node has created unasked may be a mistake. Names the node that has shown it to be one.
+pub const PROBATION_FILE: &str = "probation";
 /// Locked by the process that uses the directory, from before it creates or joins a cluster.
 pub const PROCESS_LOCK_FILE: &str = "process-lock";
 /// A bearer token that grants admin rights on this node. A new token is generated at each start.
@@ -151,6 +153,7 @@ pub const FILES: &[FileSpec] = &[
     row(SECRET_FILES[1], Plain, Included, Fatal, RESTORE_PLAIN),
     row(JOINING_FILE, Transient, Omitted, Reset, HARMLESS),
     row(FOUNDING_FILE, Transient, Omitted, Reset, HARMLESS),
+    row(PROBATION_FILE, Transient, Omitted, Reset, HARMLESS),
     row(PROCESS_LOCK_FILE, Transient, Omitted, Reset, HARMLESS),
     row(ADMIN_TOKEN_FILE, Transient, Omitted, Reset, HARMLESS),
     row(IN_MEMORY_FILE, Transient, Omitted, Reset, HARMLESS),
