@@ -51,6 +51,7 @@ use dunlin_service::auth::{
 use dunlin_service::join::JoinServer;
 use dunlin_service::kv::{KeyValueService, ServiceConfig};
 use dunlin_service::policies::{AccessAdmin, follow_majority};
+use dunlin_store::{OpenOutcome, Opened, RotationReason};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -73,7 +74,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     let certificates = CertificateWatcher::new(&settings.tls);
     let tls = initial_tls(&settings, &identity)?;
     let (authenticator, admin) = create_authenticator(&settings, &identity);
-    let store = open_store(&settings, Arc::clone(&disk), compression(&settings, &authenticator), &identity)?;
+    let store = recover(&settings, &disk, &authenticator, &identity)?;
     let sharding = sharding(&settings, identity.layout.partitioning);
     let (transport, received) = bind_transport(&settings, &identity, &tls, boot_id, sharding)?;
     let (http, http_address) = listen(settings.node.http_address)?;
@@ -198,11 +199,22 @@ fn start_admission(
     Ok((service, secrets))
 }
 
-fn compression(settings: &Settings, authenticator: &Arc<Authenticator>) -> Arc<NamespaceCompression> {
-    Arc::new(NamespaceCompression {
+/// Opens the store. A backup may be from before the cluster had other nodes, so clients wait even if this one seems alone.
+fn recover(
+    settings: &Settings,
+    disk: &Arc<NodeDisk>,
+    authenticator: &Arc<Authenticator>,
+    identity: &NodeIdentity,
+) -> Result<Opened<NodeDisk>, ServeError> {
+    let compression = NamespaceCompression {
         authenticator: Arc::clone(authenticator),
         settings: settings.storage.compression.clone(),
-    })
+    };
+    let store = open_store(settings, Arc::clone(disk), Arc::new(compression), identity)?;
+    if store.recovered.outcome == (OpenOutcome::NewActor { reason: RotationReason::Restored }) {
+        authenticator.mark_unsynchronized();
+    }
+    Ok(store)
 }
 
 fn log_serving(settings: &Settings, node: NodeId, http: SocketAddr) {

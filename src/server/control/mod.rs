@@ -10,3 +10,4 @@ pub(crate) mod settings_check;
 mod skew_log;
 pub(crate) mod task;
 pub(crate) mod thread;
+mod unknown_peers;

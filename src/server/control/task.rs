@@ -5,6 +5,7 @@ use super::member_log::{MemberLog, name_of};
 use super::requests::PendingRequests;
 use super::settings_check::EncryptionGate;
 use super::skew_log::SkewLog;
+use super::unknown_peers;
 use dunlin_core::control::{
     ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutFreshness, LayoutState, ModeConflict,
     PolicyInput, Removal, RunInput, StoreCheck, View,
@@ -83,6 +84,8 @@ pub(super) struct ControlTask {
     policy_writer: PolicyWriter,
     /// Whether the saved policies take effect if no peer responds within [`SAVED_POLICIES_DELAY`].
     may_use_saved_policies: bool,
+    /// Whether this node was alone in the backup that it has started from. It then admits no clients at first.
+    awaits_unknown_peers: bool,
     /// Whether a peer has shown that this process started from an outdated directory.
     was_rolled_back: bool,
     saved_removal: Option<Removal>,
@@ -113,7 +116,9 @@ impl ControlTask {
         context: ControlContext,
     ) -> Self {
         let own_settings = Arc::clone(&context.snapshots.borrow().own_settings);
+        let awaits_unknown_peers = unknown_peers::is_alone(control.view()) && !context.authenticator.is_synchronized();
         Self {
+            awaits_unknown_peers,
             encryption_gate: EncryptionGate::new(control.view(), Arc::clone(&own_settings), saved.history),
             own_settings,
             settings: Arc::default(),
@@ -121,7 +126,7 @@ impl ControlTask {
             control,
             context,
             halted: None,
-            may_use_saved_policies: saved.history == PolicyHistory::Synchronized,
+            may_use_saved_policies: saved.history == PolicyHistory::Synchronized || awaits_unknown_peers,
             layout_writer: LayoutWriter::new(directory.clone()),
             policy_writer: PolicyWriter::new(directory.clone(), saved),
             directory,
@@ -145,7 +150,7 @@ impl ControlTask {
         let started = self.context.clock.started();
         let mut effects = Vec::new();
         let mut persist_stall = self.persist_stall.subscribe();
-        let saved_policies_due = started + SAVED_POLICIES_DELAY;
+        let mut saved_policies_due = started + SAVED_POLICIES_DELAY;
         self.begin(&mut effects);
         let mut duplicate = self.context.transport.duplicate();
         duplicate.mark_changed();
@@ -186,7 +191,7 @@ impl ControlTask {
                 }
             };
             match next {
-                Next::UseSavedPolicies => self.use_saved_policies(),
+                Next::UseSavedPolicies => self.use_saved_policies(&mut saved_policies_due),
                 Next::Input(input) => self.handle(input, &mut effects),
                 Next::Request(request) => self.on_request(request, &mut effects),
                 Next::Publish => self.publish(),
@@ -312,8 +317,16 @@ impl ControlTask {
         self.admit_clients_if_current();
     }
 
-    fn use_saved_policies(&mut self) {
+    fn use_saved_policies(&mut self, due: &mut tokio::time::Instant) {
+        let elapsed = self.context.clock.started().elapsed();
+        if self.awaits_unknown_peers && unknown_peers::may_appear(elapsed, self.control.view(), &self.context.transport)
+        {
+            *due += unknown_peers::CHECK_INTERVAL;
+            return;
+        }
         self.may_use_saved_policies = false;
+        self.awaits_unknown_peers = false;
+        self.admit_clients_if_current();
         if self.context.authenticator.is_synchronized() {
             return;
         }
@@ -346,7 +359,7 @@ impl ControlTask {
     fn admit_clients_if_current(&mut self) {
         let has_layouts = self.control.view().layouts.freshness == LayoutFreshness::Current;
         let is_current = has_layouts && self.control.policies_synced() && self.halted.is_none();
-        if is_current && !self.context.authenticator.is_synchronized() {
+        if is_current && !self.awaits_unknown_peers && !self.context.authenticator.is_synchronized() {
             self.context.authenticator.mark_synchronized();
             self.publish();
         }

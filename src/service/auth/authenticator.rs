@@ -92,9 +92,8 @@ impl Authenticator {
 
     /// Marks the policies as possibly stale. Until [`mark_synchronized`](Self::mark_synchronized) is called,
     /// requests get a retryable error instead of a final decision.
-    pub fn unsynchronized(mut self) -> Authenticator {
-        self.synchronized = AtomicBool::new(false);
-        self
+    pub fn mark_unsynchronized(&self) {
+        self.synchronized.store(false, Ordering::Release);
     }
 
     /// Records that the policies have been compared with those of a peer.

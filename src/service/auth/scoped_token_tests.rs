@@ -115,7 +115,8 @@ fn anonymous_token_is_valid_only_where_and_while_anonymous_clients_are() {
     let mut cluster = Cluster::default();
     let token = cluster.create("anonymous", "read:a/").unwrap();
     assert_eq!(cluster.holder(&token, NOW).unwrap().grants().unwrap(), ["read:a/".parse().unwrap()]);
-    let nodes = [Authenticator::new(&cluster.0, AnonymousAccess::Denied, None), cluster.node().unsynchronized()];
+    let nodes = [Authenticator::new(&cluster.0, AnonymousAccess::Denied, None), cluster.node()];
+    nodes[1].mark_unsynchronized();
     let errors = nodes.map(|node| node.authenticate_scoped_token([&secret()], &token, NOW).unwrap_err());
     assert_eq!(errors, [AuthError::InvalidCredentials, AuthError::NotSynchronized]);
     cluster.add_credentials();

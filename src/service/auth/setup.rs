@@ -14,7 +14,10 @@ pub fn create_authenticator(settings: &Settings, identity: &NodeIdentity) -> (Ar
     let authenticator = Authenticator::new(&identity.policies, anonymous_access(settings), Some(admin.clone()));
     // Users and tokens may have changed on other nodes while this node was down.
     let is_alone = identity.layout.nodes.iter().all(|node| node.id == identity.node);
-    (Arc::new(if is_alone { authenticator } else { authenticator.unsynchronized() }), admin)
+    if !is_alone {
+        authenticator.mark_unsynchronized();
+    }
+    (Arc::new(authenticator), admin)
 }
 
 /// Writes the admin token to the data directory, where an operator can read it to create the first user. Call this only after

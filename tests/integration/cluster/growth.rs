@@ -1,5 +1,6 @@
 //! Starting without configuration, growing the cluster, and nodes that share one set of files as containers do.
 
+use crate::support::commands::succeeds;
 use crate::support::manual_cluster::{Node, free_port_pair};
 use crate::support::process::{dunlin, status_and_last_line, wait_for};
 use dunlin_client::Request;
@@ -242,6 +243,60 @@ fn first_node_without_its_directory_creates_no_second_cluster() {
     assert_refused();
     let (code, message) = status_and_last_line(serve(home.path(), &flags).arg("--init").output().unwrap());
     assert!(code == Some(0) && message.contains("created the cluster"), "{message}");
+}
+
+#[test]
+fn cluster_that_a_wiped_node_has_created_stops_when_the_old_peers_return() {
+    let (home, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let peer = format!("127.0.0.1:{}", free_port_pair());
+    let start = || Node::start(serve(home.path(), &["--node-peer-address", &peer, "--cluster-partitions", "8"]));
+    let first = start();
+    let ticket = operate(first.wait_ready(), &["invite"]).0;
+    let second = first_start(other.path(), &["--join", &ticket]);
+    first.wait_for_members(&["node1", "node2"]);
+    apply(&first, &[]);
+    let marker = home.path().join("dunlin-data/probation");
+    assert!(!marker.exists());
+    drop((first, second));
+    fs::remove_dir_all(home.path().join("dunlin-data")).unwrap();
+    assert_eq!(start().wait_ready().send(Request::put(b"stray", "v")).status, 201);
+    let assert_stops = |mut node: Node| {
+        assert_eq!(wait_for("the node to exit", || node.exit_status()), Some(2));
+        node.wait_for_log("has probably lost its data directory");
+        node.log()
+    };
+
+    let restarted = start();
+    restarted.wait_ready();
+    let stale = tempfile::tempdir().unwrap();
+    let (_, message) = status_and_last_line(serve(stale.path(), &["--join", &ticket]).output().unwrap());
+    assert!(message.contains("the ticket is for another cluster"), "{message}");
+    assert_eq!(restarted.send(Request::get(b"stray")).body, "v");
+    let second = Node::start(serve(other.path(), &["--join", &ticket]));
+    assert_stops(restarted);
+    drop(second);
+    assert!(!assert_stops(start()).contains(" serving"));
+    fs::remove_file(marker).unwrap();
+    assert_eq!(start().wait_ready().send(Request::get(b"stray")).body, "v");
+}
+
+#[test]
+fn node_restored_from_when_it_was_alone_returns_no_old_value() {
+    let homes = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let first = first_start(homes[0].path(), &["--cluster-partitions", "8"]);
+    assert_eq!(first.wait_ready().send(Request::put(b"key", "old")).status, 201);
+    let [data, backup] = ["dunlin-data", "backup"].map(|name| homes[0].path().join(name).display().to_string());
+    succeeds(&["backup", &data, "--to", &backup]);
+    let ticket = operate(&first, &["invite"]).0;
+    let _others = [1, 2].map(|number| first_start(homes[number].path(), &["--join", &ticket]));
+    first.wait_for_members(&["node1", "node2", "node3"]);
+    apply(&first, &[]);
+    assert_eq!(first.send(Request::put(b"key", "new")).status, 204);
+    drop(first);
+    succeeds(&["restore", &backup, "--to", &data, "--force"]);
+    let restored = Node::start(serve(homes[0].path(), &[]));
+    let read = wait_for("a value", || Some(restored.send(Request::get(b"key"))).filter(|read| read.status != 503));
+    assert_eq!(read.body, "new");
 }
 
 #[test]

@@ -89,7 +89,8 @@ fn bearer(address: SocketAddr, token: &str) -> Client {
 
 #[test]
 fn starting_node_tells_a_resumed_event_source_to_reconnect() {
-    let starting = Authenticator::new(&Policies::default(), AnonymousAccess::Allowed, None).unsynchronized();
+    let starting = Authenticator::new(&Policies::default(), AnonymousAccess::Allowed, None);
+    starting.mark_unsynchronized();
     with_server(access_with(Arc::new(starting)), HttpLimits::default(), async |address| {
         let client = Client::new([format!("http://{address}")]).unwrap();
         let watch = |accept: &str, id: &str| {
@@ -189,8 +190,8 @@ fn grant_applies_only_to_its_prefix() {
 #[test]
 fn requests_wait_until_policies_are_synchronized() {
     let ((policies, token), own) = (policies(r#"[{"role":"admin"}]"#), BearerToken::generate());
-    let authenticator =
-        Arc::new(Authenticator::new(&policies, AnonymousAccess::Allowed, Some(own.clone())).unsynchronized());
+    let authenticator = Arc::new(Authenticator::new(&policies, AnonymousAccess::Allowed, Some(own.clone())));
+    authenticator.mark_unsynchronized();
     with_server(access_with(Arc::clone(&authenticator)), HttpLimits::default(), async |address| {
         let status = async |token: &str, path: &str| {
             let response = bearer(address, token).send(Request::raw(Method::GET, path)).await.unwrap();
