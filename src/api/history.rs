@@ -15,6 +15,18 @@ pub struct ChangePage {
     pub next: String,
     /// Whether the page has ended before the last change. Such a page can even be empty.
     pub more: bool,
+    /// How far the reader is behind: the age of the oldest change after this page in milliseconds, or 0 without `more`.
+    #[serde(default)]
+    #[schema(required)]
+    pub lag_ms: u64,
+}
+
+/// The body of `POST /changes`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ChangeCursor {
+    /// `next` of an earlier page. It is ignored if it is empty.
+    pub cursor: String,
 }
 
 /// The cause of a change.
@@ -54,6 +66,9 @@ pub struct Change {
     /// An id that the writes of one transaction share. Absent for an expiry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub transaction: Option<String>,
+    /// The number of changes that the transaction has in this history, in all its shards. Absent for an expiry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transaction_changes: Option<u16>,
     /// The new value.
     #[serde(flatten)]
     pub new: ChangedValue,

@@ -4,8 +4,10 @@ use super::cluster::{Cluster, RetryPolicy};
 use super::request::Request;
 use super::request_error::{Problem, RequestError};
 use bytes::Bytes;
-use dunlin_api::{Change, ChangePage, Timestamp};
+use dunlin_api::{Change, ChangeCursor, ChangePage, Timestamp};
 use dunlin_model::base::WallTime;
+use dunlin_model::base::limits::MAX_URL_CURSOR_BYTES;
+use dunlin_model::ring::HistoryShard;
 use hyper::Method;
 use std::collections::VecDeque;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -72,6 +74,8 @@ pub struct Changes {
     query: ChangeQuery,
     /// `more` of the last page. `None` before the first one.
     has_more: Option<bool>,
+    /// `lag_ms` of the last page.
+    lag_ms: u64,
     /// The changes of the last page that [`Changes::next`] has not returned yet.
     unread: VecDeque<Change>,
     /// The earliest start of the next request.
@@ -94,9 +98,14 @@ impl ChangeQuery {
         ChangeQuery { request, since: None, cursor: None, page_size: None, follows: false }
     }
 
-    /// Continues at the `next` of a page with the same prefix or key. It overrides [`Self::since`], unless it is empty.
+    /// Continues at the `next` of a page with the same keys and shard. It overrides [`Self::since`], unless it is empty.
     pub fn resume(self, cursor: &str) -> ChangeQuery {
         ChangeQuery { cursor: Some(cursor.to_owned()).filter(|cursor| !cursor.is_empty()), ..self }
+    }
+
+    /// Selects one part of the changes. Together the shards have each change once, and a key stays in one of them.
+    pub fn shard(self, shard: HistoryShard) -> ChangeQuery {
+        ChangeQuery { request: self.request.query("shard", &shard.to_string()), ..self }
     }
 
     /// Omits earlier changes.
@@ -117,6 +126,10 @@ impl ChangeQuery {
     fn request(&self, wait: Duration) -> Request {
         let mut request = self.request.clone().query("timeout", &format!("{}ms", PAGE_TIMEOUT.as_millis()));
         match (&self.cursor, self.since) {
+            (Some(cursor), _) if cursor.len() > MAX_URL_CURSOR_BYTES => {
+                request = request.json(&ChangeCursor { cursor: cursor.clone() }).read_only();
+                request.method = Method::POST;
+            }
             (Some(cursor), _) => request = request.query("cursor", cursor),
             (None, Some(Since::Now)) => request = request.query("since", "now"),
             (None, Some(Since::Time(time))) => {
@@ -138,7 +151,7 @@ impl ChangeQuery {
 
 impl Changes {
     pub(super) fn new(cluster: Cluster, query: ChangeQuery) -> Changes {
-        Changes { cluster, query, has_more: None, unread: VecDeque::new(), due: Instant::now() }
+        Changes { cluster, query, has_more: None, lag_ms: 0, unread: VecDeque::new(), due: Instant::now() }
     }
 
     /// Returns the next change, or `None` at the end. Cancel-safe.
@@ -157,7 +170,7 @@ impl Changes {
         if !self.unread.is_empty() {
             let changes = std::mem::take(&mut self.unread).into();
             let next = self.query.cursor.clone().unwrap_or_default();
-            return Ok(Some(ChangePage { changes, next, more: self.has_more == Some(true) }));
+            return Ok(Some(ChangePage { changes, next, more: self.has_more == Some(true), lag_ms: self.lag_ms }));
         }
         // A wait needs a cursor. If it were repeated with `since=now` at another node, it would skip changes.
         let wait = match self.has_more {
@@ -176,6 +189,7 @@ impl Changes {
                     }
                     self.query.cursor = Some(page.next.clone());
                     self.has_more = Some(page.more);
+                    self.lag_ms = page.lag_ms;
                     return Ok(Some(page));
                 }
                 Err(RequestError::Unavailable(_) | RequestError::OutcomeUnknown(_)) if retries_forever => {

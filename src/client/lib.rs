@@ -42,6 +42,7 @@ pub use dunlin_api::{Change, ChangeKind, ChangePage, ChangedValue, PreviousValue
 pub use dunlin_api::{Role, ScopedToken, ScopedTokenRequest, TimeToLive, TxnResults};
 pub use dunlin_model::base::ClusterId;
 pub use dunlin_model::filter::{JsonText, Operator};
+pub use dunlin_model::ring::HistoryShard;
 pub use hyper::header::HeaderName;
 pub use hyper::{HeaderMap, Method, StatusCode, Uri};
 pub use identity::{DifferentClusters, WrongCluster};

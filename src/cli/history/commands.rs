@@ -10,7 +10,7 @@ use crate::process::shutdown::Signals;
 use crate::process::terminal::bytes_field;
 use crate::remote::connection::ConnectionArgs;
 use anyhow::{Result, anyhow, bail};
-use dunlin_client::{Change, ChangeKind, ChangeQuery, ChangesError, RequestError, Since};
+use dunlin_client::{Change, ChangeKind, ChangeQuery, ChangesError, HistoryShard, RequestError, Since};
 use std::ffi::OsString;
 use std::io::{self, ErrorKind, Write};
 use std::ops::ControlFlow;
@@ -44,6 +44,9 @@ pub(crate) struct ChangesCommand {
     /// Without a cursor, start at this time: now, '10m ago' or 2027-01-03T14:05:00Z
     #[arg(long, value_name = "TIME")]
     since: Option<RestoreTime>,
+    /// Print only part I of N, from 0/N on. Together the shards have each change once. Each needs its own --cursor-file
+    #[arg(long, value_name = "I/N")]
+    shard: Option<HistoryShard>,
     #[command(flatten)]
     connection: ConnectionArgs,
 }
@@ -103,7 +106,10 @@ impl ChangesCommand {
     }
 
     fn query(&self, cursor: &str) -> ChangeQuery {
-        let query = ChangeQuery::prefix(self.prefix.as_bytes()).resume(cursor).page_size(PAGE_CHANGES);
+        let mut query = ChangeQuery::prefix(self.prefix.as_bytes()).resume(cursor).page_size(PAGE_CHANGES);
+        if let Some(shard) = self.shard {
+            query = query.shard(shard);
+        }
         let query = match self.since {
             None => query,
             Some(RestoreTime::Ago(Duration::ZERO)) => query.since(Since::Now),

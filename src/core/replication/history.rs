@@ -3,10 +3,11 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use dunlin_model::base::limits::{MAX_HISTORY_CURSOR_BYTES, MAX_URL_CURSOR_BYTES};
 use dunlin_model::base::varint::{put_varint, take_u64, take_varint};
 use dunlin_model::base::{Key, WallTime};
 use dunlin_model::register::{Attempt, Change, HistoryLog};
-use dunlin_model::ring::PartitionId;
+use dunlin_model::ring::{HistoryShard, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -20,6 +21,8 @@ pub struct HistoryQuery {
     pub start: HistoryStart,
     /// The maximum number of changes, at least 1.
     pub limit: usize,
+    /// Only the changes in the partitions of this shard are returned.
+    pub shard: HistoryShard,
     /// With a cursor, only these partitions are read. The cursor keeps its positions in the others.
     pub only: Option<BTreeSet<PartitionId>>,
 }
@@ -64,6 +67,8 @@ pub struct HistoryPage {
     pub next: HistoryCursor,
     /// Whether the page has ended before the last change.
     pub has_more: bool,
+    /// The age of the oldest change after the page, in milliseconds. It is 0 only if there is none.
+    pub lag_ms: u64,
 }
 
 /// The state of a history in one register.
@@ -95,10 +100,10 @@ impl HistoryKeys {
 
 impl HistoryCursor {
     /// Returns the cursor as base64url. Each position is the difference from the one before it, and takes one to three
-    /// bytes in a history of up to a hundred million changes.
+    /// bytes in a history of up to a hundred million changes. A cursor that would not fit into a URL is compressed.
     ///
-    /// The checksum detects truncation and other `keys`. A forged cursor only selects among changes that the caller may read.
-    pub fn encode(&self, keys: &HistoryKeys) -> String {
+    /// The checksum detects truncation, other `keys` and another `shard`. A forged cursor only selects among changes that the caller may read.
+    pub fn encode(&self, keys: &HistoryKeys, shard: HistoryShard) -> String {
         let mut fields = self.source.to_le_bytes().to_vec();
         let mut previous = 0;
         for &position in &self.positions {
@@ -107,13 +112,24 @@ impl HistoryCursor {
             put_varint(&mut fields, (difference << 1) ^ (difference >> 63).wrapping_neg());
             previous = position;
         }
-        URL_SAFE_NO_PAD.encode([checksum(&fields, keys).as_slice(), &fields].concat())
+        let sum = checksum(&fields, keys, shard);
+        if fields.len() > MAX_URL_CURSOR_BYTES / 4 * 3 {
+            fields = zstd::bulk::compress(&fields, 1).unwrap_or(fields);
+        }
+        URL_SAFE_NO_PAD.encode([sum.as_slice(), &fields].concat())
     }
 
-    /// Parses the result of [`Self::encode`]. Returns `None` if it is malformed or belongs to other keys.
-    pub fn decode(text: &[u8], keys: &HistoryKeys) -> Option<HistoryCursor> {
+    /// Parses the result of [`Self::encode`]. Returns `None` if it is malformed or belongs to other keys or another shard.
+    pub fn decode(text: &[u8], keys: &HistoryKeys, shard: HistoryShard) -> Option<HistoryCursor> {
         let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
-        let (_, mut fields) = bytes.split_first_chunk().filter(|(sum, fields)| **sum == checksum(fields, keys))?;
+        let (sum, mut fields) = bytes.split_first_chunk()?;
+        let is_intact = |fields: &[u8]| *sum == checksum(fields, keys, shard);
+        let decompressed;
+        if !is_intact(fields) {
+            decompressed =
+                zstd::bulk::decompress(fields, MAX_HISTORY_CURSOR_BYTES).ok().filter(|all| is_intact(all))?;
+            fields = &decompressed;
+        }
         let source = take_u64(&mut fields)?;
         let mut positions = Vec::new();
         let mut position = 0_u64;
@@ -126,8 +142,11 @@ impl HistoryCursor {
     }
 }
 
-fn checksum(fields: &[u8], keys: &HistoryKeys) -> [u8; 4] {
-    let seed = xxh3_64_with_seed(keys.as_bytes(), matches!(keys, HistoryKeys::Key(_)).into());
+fn checksum(fields: &[u8], keys: &HistoryKeys, shard: HistoryShard) -> [u8; 4] {
+    let mut seed = xxh3_64_with_seed(keys.as_bytes(), matches!(keys, HistoryKeys::Key(_)).into());
+    if shard != HistoryShard::ALL {
+        seed = xxh3_64_with_seed(shard.to_string().as_bytes(), seed);
+    }
     (xxh3_64_with_seed(fields, seed) as u32).to_le_bytes()
 }
 
@@ -135,22 +154,37 @@ fn checksum(fields: &[u8], keys: &HistoryKeys) -> [u8; 4] {
 mod tests {
     use super::*;
 
+    const ALL: HistoryShard = HistoryShard::ALL;
+
     #[test]
     fn cursor_is_valid_only_whole_and_for_its_keys() {
         let keys = HistoryKeys::Prefix("a/".into());
         let cursor = HistoryCursor { source: 9, positions: vec![5, 0, u64::MAX, 1 << 50, (1 << 50) - 1] };
-        let text = cursor.encode(&keys);
-        assert_eq!(HistoryCursor::decode(text.as_bytes(), &keys), Some(cursor));
-        assert_eq!(HistoryCursor::decode(&text.as_bytes()[..text.len() - 4], &keys), None);
+        let text = cursor.encode(&keys, ALL);
+        assert_eq!(HistoryCursor::decode(text.as_bytes(), &keys, "0/2".parse().unwrap()), None);
+        assert_eq!(HistoryCursor::decode(text.as_bytes(), &keys, ALL), Some(cursor));
+        assert_eq!(HistoryCursor::decode(&text.as_bytes()[..text.len() - 4], &keys, ALL), None);
         for other in [HistoryKeys::Prefix("a/b".into()), HistoryKeys::Key(Key::new("a/").unwrap())] {
-            assert_eq!(HistoryCursor::decode(text.as_bytes(), &other), None);
+            assert_eq!(HistoryCursor::decode(text.as_bytes(), &other, ALL), None);
         }
     }
 
     #[test]
     fn cursor_of_uneven_partitions_after_a_recovery_fits_in_a_url() {
         let positions = (0..256).map(|partition| (1 << 51) + partition % 2 * 1_000_000_000).collect();
-        let text = HistoryCursor { source: 9, positions }.encode(&HistoryKeys::Prefix("a/".into()));
+        let text = HistoryCursor { source: 9, positions }.encode(&HistoryKeys::Prefix("a/".into()), ALL);
         assert!(text.len() < 2_000, "{}", text.len());
+    }
+
+    #[test]
+    fn cursor_of_the_most_partitions_is_within_its_limit() {
+        let keys = HistoryKeys::Prefix("a/".into());
+        for (modulus, max_bytes) in [(8, MAX_URL_CURSOR_BYTES), (u64::MAX, MAX_HISTORY_CURSOR_BYTES)] {
+            let positions = (0..32_768).map(|seed| xxh3_64_with_seed(b"", seed) % modulus).collect();
+            let cursor = HistoryCursor { source: 9, positions };
+            let text = cursor.encode(&keys, ALL);
+            assert!(text.len() <= max_bytes, "{}", text.len());
+            assert_eq!(HistoryCursor::decode(text.as_bytes(), &keys, ALL), Some(cursor));
+        }
     }
 }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use dunlin_api::{Code, Consistency, NamespaceInfo, Role};
 use dunlin_core::replication::{HistoryKeys, HistoryStart};
 use dunlin_model::policy::{KeyPrefix, Namespace, Namespaces};
+use dunlin_model::ring::HistoryShard;
 use dunlin_service::auth::Caller;
 use dunlin_service::kv::{HistoryRequest, KeyValueService, ListRequest, ServiceError, read_history};
 use dunlin_service::layouts::checks::Force;
@@ -153,8 +154,14 @@ impl Loss {
         let prefix = Bytes::copy_from_slice(prefix.as_bytes());
         if matches!(self, Loss::History | Loss::Retention) {
             let keys = HistoryKeys::Prefix(prefix);
-            let first =
-                HistoryRequest { keys, start: HistoryStart::Oldest, limit: 1, wait: Duration::ZERO, timeout_ms: None };
+            let first = HistoryRequest {
+                keys,
+                start: HistoryStart::Oldest,
+                limit: 1,
+                shard: HistoryShard::ALL,
+                wait: Duration::ZERO,
+                timeout_ms: None,
+            };
             let page = read_history(service, reader, first, std::future::pending()).await?;
             return Ok(!page.changes.is_empty() || page.has_more);
         }

@@ -91,3 +91,9 @@ pub const TRANSACTION_LEASE: Duration = Duration::from_secs(3);
 /// How long an idempotency record is kept, in milliseconds. Clients are promised ten minutes, and the rest allows for
 /// timeouts and clock skew.
 pub const IDEMPOTENCY_RECORD_TTL_MS: u64 = 15 * 60_000;
+
+/// Maximum size of the cursor of a history in bytes. It has room for the longest position in each of 32,768 partitions.
+pub const MAX_HISTORY_CURSOR_BYTES: usize = 448 << 10;
+
+/// A cursor of up to this many bytes fits into a URL, and leaves room for a key and the headers.
+pub const MAX_URL_CURSOR_BYTES: usize = 24 << 10;

@@ -3,7 +3,7 @@
 use crate::base::{Key, WallTime};
 use crate::causal::{Content, Version};
 use crate::ring::History;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -11,15 +11,18 @@ use std::sync::Arc;
 const RESTORED_TYPE: &str = "restored";
 
 /// The request that has made a change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Author {
     /// The name of the caller.
     pub caller: Arc<str>,
     /// A random id, which all writes of a transaction share.
     pub transaction: u64,
     /// Whether the request is part of a restore. Requires cluster version 6.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default)]
     pub is_restore: bool,
+    /// The number of changes that the transaction has in the history of this change. Requires cluster version 6.
+    #[serde(default)]
+    pub changes: Option<u16>,
 }
 
 /// The cause of a change.
@@ -87,6 +90,18 @@ pub struct HistoryLog {
     expires_at: WallTime,
     /// The first change after the retention was shortened, and its expiry time. It expires before earlier ones.
     shortened: Option<(u64, WallTime)>,
+}
+
+/// Fields are encoded by position, so only empty fields at the end are omitted.
+impl Serialize for Author {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Author { caller, transaction, is_restore, changes } = self;
+        match (is_restore, changes) {
+            (false, None) => (caller, transaction).serialize(serializer),
+            (true, None) => (caller, transaction, is_restore).serialize(serializer),
+            _ => (caller, transaction, is_restore, changes).serialize(serializer),
+        }
+    }
 }
 
 impl Change {

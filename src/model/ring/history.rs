@@ -2,6 +2,8 @@
 
 use super::partition::{PartitionId, Partitioning};
 use crate::base::{Key, Keyspace, WallTime};
+use std::fmt;
+use std::str::FromStr;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A change outlives the retention by at most this many milliseconds, and at most by an eighth of it.
@@ -19,6 +21,48 @@ pub struct History {
     pub retention_ms: u64,
     /// Earlier changes may be missing, because the retention was shorter, or the history was off.
     pub complete_from: WallTime,
+}
+
+/// One of the fixed parts into which readers divide a history. Written as `INDEX/COUNT`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HistoryShard {
+    index: u32,
+    count: u32,
+}
+
+/// The text is not a [`HistoryShard`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a shard is I/N, with I from 0 to N-1, such as 0/4")]
+pub struct InvalidShard;
+
+impl HistoryShard {
+    /// The whole history.
+    pub const ALL: HistoryShard = HistoryShard { index: 0, count: 1 };
+
+    /// Fails unless `index` is below `count`.
+    pub fn new(index: u32, count: u32) -> Result<HistoryShard, InvalidShard> {
+        if index < count { Ok(HistoryShard { index, count }) } else { Err(InvalidShard) }
+    }
+
+    /// Returns whether the shard has the changes of `partition`. Stored cursors depend on this rule.
+    pub fn contains(self, partition: PartitionId) -> bool {
+        partition.0 % self.count == self.index
+    }
+}
+
+impl FromStr for HistoryShard {
+    type Err = InvalidShard;
+
+    fn from_str(text: &str) -> Result<HistoryShard, InvalidShard> {
+        let (index, count) = text.split_once('/').ok_or(InvalidShard)?;
+        HistoryShard::new(index.parse().map_err(|_| InvalidShard)?, count.parse().map_err(|_| InvalidShard)?)
+    }
+}
+
+impl fmt::Display for HistoryShard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.index, self.count)
+    }
 }
 
 impl History {

@@ -29,7 +29,7 @@ pub use change::{
     MAX_STAGED, Move, NodePlan, Ownership, StagedChanges, TransferLink, TransferMode, ZonePlan, moves,
 };
 pub use group::{GroupError, ReplicaGroup};
-pub use history::History;
+pub use history::{History, HistoryShard, InvalidShard};
 pub use layout::{Layout, LayoutError, LayoutNode, MAX_NODES, MAX_REPLICAS};
 pub use partition::{PartitionId, Partitioning, PartitioningError};
 pub use placement::{MAX_FALLBACKS, Placement};

@@ -9,7 +9,7 @@ use dunlin_core::replication::{
     ChangesCommand, ChangesExtent, HistoryKeys, HistoryPage, HistoryQuery, HistoryStart, Outcome, Positions,
     StrongCommand, StrongOperation, StrongOutcome, Wait, WatchedKeys, WatchedPrefixes,
 };
-use dunlin_model::ring::PartitionId;
+use dunlin_model::ring::{HistoryShard, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -32,6 +32,8 @@ pub struct HistoryRequest {
     pub start: HistoryStart,
     /// The maximum number of changes.
     pub limit: usize,
+    /// The part of the history to read.
+    pub shard: HistoryShard,
     /// How long to wait if there is no change.
     pub wait: Duration,
     /// The timeout of each read, in milliseconds.
@@ -42,6 +44,7 @@ pub struct HistoryRequest {
 struct Signal<'a> {
     service: &'a KeyValueService,
     keys: WatchedKeys,
+    shard: HistoryShard,
     positions: Option<Positions>,
 }
 
@@ -52,7 +55,7 @@ pub async fn read_history(
     request: HistoryRequest,
     interrupted: impl Future<Output = ()>,
 ) -> Result<HistoryPage, ServiceError> {
-    let HistoryRequest { keys, start, limit, wait, timeout_ms } = request;
+    let HistoryRequest { keys, start, limit, shard, wait, timeout_ms } = request;
     let (keys, watched) = match keys {
         HistoryKeys::Key(key) => (HistoryKeys::Key(service.place(key.clone())), WatchedKeys::Key(service.place(key))),
         HistoryKeys::Prefix(prefix) => {
@@ -60,14 +63,14 @@ pub async fn read_history(
         }
     };
     let timeout_ms = timeout_ms.unwrap_or(service.defaults().timeout_ms.max(MIN_DEFAULT_TIMEOUT_MS));
-    let mut query = HistoryQuery { keys, start, limit, only: None };
+    let mut query = HistoryQuery { keys, start, limit, shard, only: None };
     authorize(service, caller, &query.keys)?;
     if wait.is_zero() {
         return read_page(service, &query, timeout_ms).await;
     }
     let _counted = service.metrics().watches().start();
     let deadline = Instant::now() + wait;
-    let mut signal = Signal { service, keys: watched, positions: None };
+    let mut signal = Signal { service, keys: watched, shard, positions: None };
     // A change that the first read misses must follow these positions.
     signal.ask(FALLBACK_INTERVAL).await;
     tokio::pin!(interrupted);
@@ -126,7 +129,7 @@ impl Signal<'_> {
         }
     }
 
-    /// Returns the partitions that have changed since the last call, or `None` if they are not known.
+    /// Returns the partitions of the shard that have changed since the last call, or `None` if they are not known.
     async fn ask(&mut self, max_wait: Duration) -> Option<BTreeSet<PartitionId>> {
         let after = self.positions.take();
         let is_established = after.is_some();
@@ -140,6 +143,7 @@ impl Signal<'_> {
         let Outcome::Changes(changes) = self.service.core().changes(command).await else { return None };
         self.positions = Some(changes.positions);
         let partitions = changes.keys.iter().map(|key| changes.layout.partitioning.of(key));
+        let partitions = partitions.filter(|partition| self.shard.contains(*partition));
         (is_established && changes.extent != ChangesExtent::Unknown).then(|| partitions.collect())
     }
 }

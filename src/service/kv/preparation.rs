@@ -284,7 +284,7 @@ impl<'a, 'c> Preparation<'a, 'c> {
     fn new_author(&self) -> Author {
         let is_restore =
             self.service.authenticator().rules().restores.is_restoring(self.caller) && self.has_version_6();
-        Author { caller: self.caller.name().into(), transaction: rand::random(), is_restore }
+        Author { caller: self.caller.name().into(), transaction: rand::random(), is_restore, changes: None }
     }
 }
 

@@ -197,3 +197,24 @@ fn reader_of_a_restored_history_cannot_start_before_the_restore() {
     let time = serde_json::from_str::<Value>(&restored).unwrap()["time"].as_str().unwrap().to_owned();
     assert_eq!(values(&succeeds(&["changes", "h/", "--since", &time, "--url", &url])), ["1"]);
 }
+
+#[test]
+fn shards_of_the_command_print_each_change_once_and_a_long_cursor_reaches_the_node() {
+    let (files, node) = single_node(&[]);
+    turn_history_on(&node);
+    let written = Vec::from_iter((10..30).map(|number| number.to_string()));
+    for value in &written {
+        send(&node, Request::put(format!("h/{value}").as_bytes(), value.clone()));
+    }
+    let url = node.url();
+    let shards = ["0/2", "1/2"].map(|shard| values(&succeeds(&["changes", "h/", "--url", &url, "--shard", shard])));
+    let mut all = shards.concat();
+    all.sort();
+    assert!(all == written && shards.iter().all(|shard| !shard.is_empty()), "{shards:?}");
+    fails(&["changes", "h/", "--url", &url, "--shard", "2/2"], "from 0 to N-1");
+
+    let path = files.path("cursor");
+    fs::write(&path, "A".repeat(100_000)).unwrap();
+    let resume = ["changes", "h/", "--url", &url, "--cursor-file", path.to_str().unwrap(), "--exec", "cat"];
+    fails(&resume, "is not from the same prefix");
+}

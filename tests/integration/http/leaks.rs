@@ -16,7 +16,7 @@ const WITH_OWN_DATA: &str = "/kv /kv/{key} /batch /txn /query /watch /uploads /u
     /uploads/{id}/complete /transactions /transactions/{id} /transactions/{id}/begin /transactions/{id}/rollback \
     /transactions/{id}/validate /transactions/{id}/commit /compat/set /compat/update /compat/get /compat/delete \
     /compat/kv /compat/add_value /compat/get_value /compat/clear_key /compat/lock /auth/scoped-tokens \
-    /locks/acquire /locks/renew /locks/release";
+    /locks/acquire /locks/renew /locks/release /changes";
 
 const HOSTILE: &str = "eve/\x1b]2;OWNED\x07\x7f\u{9b}\u{202e}\r\nbob/a";
 const ESCAPED: &str = r"eve/\u001b]2;OWNED\u0007\u007f\u009b\u202e\r\nbob/a";

@@ -1,11 +1,12 @@
 //! The history of a namespace.
 
 use super::fixture::*;
-use crate::support::manual_cluster::{Node, single_node};
+use crate::support::manual_cluster::{Cluster, Node, free_port_pair, single_node};
 use crate::support::process::wait_for;
 use crate::support::requests::{expect, expect_problem, revision, set_namespace, with_header};
 use dunlin_client::{Method, Request};
 use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
 
 fn changes(parameters: &[(&str, &str)]) -> Request {
     parameters.iter().fold(Request::raw(Method::GET, "/changes"), |request, (name, value)| request.query(name, value))
@@ -279,4 +280,103 @@ fn history_that_is_shortened_turned_off_or_removed_frees_its_space() {
         wait_for("the space", || (400_000..=510_000).contains(&history_bytes(node)).then_some(()));
         assert_eq!(page(node, &[("prefix", "kept/")]).0.len(), 20);
     }
+}
+
+#[test]
+fn shards_have_each_change_once_and_keep_their_keys() {
+    let (_cluster, node) = single_node(&[]);
+    expect(200, set(&node, "s/", &json!({"consistency": "strong", "history_ms": 3_600_000})));
+    for number in 0..40 {
+        assert!(node.send(put(&format!("s/{}", number % 20), &number.to_string())).status.is_success());
+    }
+    let all = BTreeSet::from_iter(summary(&page(&node, &[("prefix", "s/")]).0));
+    // The cluster has 8 partitions, so some of 11 shards are empty.
+    for count in [1, 3, 11] {
+        let mut found = Vec::new();
+        let mut shards_of_keys = BTreeMap::new();
+        for index in 0..count {
+            let shard = format!("{index}/{count}");
+            let (own, cursor) = page(&node, &[("prefix", "s/"), ("shard", &shard)]);
+            assert!(count == 1 || own.len() < all.len());
+            assert!(
+                own.iter().all(|change| *shards_of_keys.entry(change["key"].to_string()).or_insert(index) == index)
+            );
+            assert!(
+                page(&node, &[("prefix", "s/"), ("shard", &shard), ("cursor", &cursor), ("wait", "1ms")]).0.is_empty()
+            );
+            let other = changes(&[("prefix", "s/"), ("shard", "0/2"), ("cursor", &cursor)]);
+            expect_problem(400, "parameter_invalid", node.send(other));
+            found.extend(summary(&own));
+        }
+        found.sort();
+        assert_eq!(found, Vec::from_iter(all.iter().cloned()));
+    }
+    for shard in ["", "1", "4/4", "0/0", "-1/4", "a/b", "0/4/1"] {
+        expect_problem(400, "parameter_invalid", node.send(changes(&[("prefix", "s/"), ("shard", shard)])));
+    }
+    let lag = |limit| {
+        expect(200, node.send(changes(&[("prefix", "s/"), ("limit", limit)]))).json().unwrap()["lag_ms"].as_u64()
+    };
+    assert!(lag("1") > Some(0));
+    assert_eq!(lag("40"), Some(0));
+}
+
+#[test]
+fn each_change_has_the_number_of_changes_that_its_transaction_has_in_the_history() {
+    let (_cluster, node) = single_node(&[]);
+    for prefix in ["s/", "t/"] {
+        expect(
+            200,
+            set(&node, prefix, &json!({"consistency": "strong", "partition_segments": 1, "history_ms": 3_600_000})),
+        );
+    }
+    expect(200, set(&node, "u/", &json!({"consistency": "strong"})));
+    expect(201, node.send(put("s/single", "x")));
+    let within_one_partition = ["s/1/a", "s/1/b", "s/1/a"].as_slice();
+    for keys in [within_one_partition, &["s/1/a", "s/2/a", "s/3/a", "s/3/a", "t/1/a", "u/a"]] {
+        let mut then = Vec::from_iter(keys.iter().map(|key| json!({"op": "put", "key": key, "value": "x"})));
+        then.extend([json!({"op": "delete", "key": "s/1/absent"}), json!({"op": "get", "key": "s/1/b"})]);
+        expect(200, node.send(post("/txn", &json!({"then": then})).idempotency_key(&keys.concat())));
+    }
+    let begun = expect(201, node.send(post("/transactions", &json!({"ttl": "10m"})))).json().unwrap();
+    let id = begun["id"].as_str().unwrap();
+    for key in ["s/1/a", "s/1/b", "s/2/a", "s/3/a", "s/4/absent"] {
+        expect(204, node.send(with_header(delete(key), "dunlin-transaction", id)));
+    }
+    expect(200, node.send(post(&format!("/transactions/{id}/commit"), &json!(null))));
+    for (prefix, expected) in [("s/", [1, 2, 2, 3, 3, 3, 4, 4, 4, 4].as_slice()), ("t/", &[1])] {
+        let (found, _) = page(&node, &[("prefix", prefix)]);
+        let mut counts = Vec::from_iter(found.iter().map(|change| change["transaction_changes"].as_u64().unwrap()));
+        counts.sort_unstable();
+        assert_eq!(counts, expected);
+    }
+}
+
+#[test]
+fn cursor_can_be_sent_in_a_body() {
+    let (_cluster, node) = single_node(&[]);
+    expect(200, set(&node, "s/", &json!({"consistency": "strong", "history_ms": 3_600_000})));
+    expect(201, node.send(put("s/a", "1")));
+    let read = |body: &Value| post("/changes?prefix=s/", body);
+    let first = expect(200, node.send(read(&json!({"cursor": ""})))).json().unwrap();
+    expect(204, node.send(put("s/a", "2")));
+    let resume = read(&json!({"cursor": first["next"]}));
+    let second = expect(200, node.send(resume.clone())).json().unwrap();
+    assert_eq!(summary(second["changes"].as_array().unwrap()), ["put s/a 1>2"]);
+    expect_problem(400, "parameter_invalid", node.send(resume.query("cursor", "other")));
+    expect_problem(400, "request_malformed", node.send(read(&json!({"cursor": "", "limit": 1}))));
+    expect_problem(400, "parameter_invalid", node.send(read(&json!({"cursor": "A".repeat(440_000)}))));
+}
+
+#[test]
+#[ignore = "slow tier"]
+fn cursor_of_the_most_partitions_continues() {
+    let cluster = Cluster::init_partitions(&[("a", free_port_pair())], 32_768);
+    let node = cluster.serve("a", &[]);
+    node.wait_ready();
+    let request = set_namespace("s/", &json!({"consistency": "strong", "history_ms": 3_600_000}));
+    wait_for("the history", || node.send(request.clone()).status.is_success().then_some(()));
+    let (_, cursor) = page(&node, &[("prefix", "s/"), ("timeout", "60s")]);
+    expect(201, node.send(put("s/a", "1").query("timeout", "60s")));
+    assert_eq!(summary(&page(&node, &[("prefix", "s/"), ("cursor", &cursor), ("timeout", "60s")]).0), ["put s/a >1"]);
 }

@@ -57,6 +57,15 @@ pub(super) fn check_complete(requests: &Outcomes, changes: &[Change], time: Time
             return Err(format!("{change:?} appears twice"));
         }
     }
+    for change in changes {
+        let Some(id) = id_of(change) else { continue };
+        let count = change.author.as_ref().and_then(|author| author.changes).map(usize::from);
+        if let (Written::Keys(keys), Some(count)) = (&requests[id].written, count)
+            && keys.len() != count
+        {
+            return Err(format!("{change:?} has the wrong number of changes of {:?}", requests[id]));
+        }
+    }
     for (id, request) in requests.iter().enumerate().filter(|(_, request)| request.end.is_some_and(|end| end < time)) {
         let found = found.remove(&id).unwrap_or_default();
         let is_right = match &request.written {

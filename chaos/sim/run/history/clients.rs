@@ -12,6 +12,7 @@ use dunlin_core::replication::{
 };
 use dunlin_model::base::Key;
 use dunlin_model::register::{Author, Change};
+use dunlin_model::ring::HistoryShard;
 use futures_util::future::{join, join_all};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -70,18 +71,21 @@ impl HistoryWorkload {
         let puts = writes.iter().map(|(key, content)| (key.clone(), content.is_some())).collect();
         self.sent.borrow_mut().push(Sent { start: cluster.now(), end: None, puts, written: Written::Unknown });
         let keys = Vec::from_iter(writes.keys().cloned());
-        let (name, written) =
-            match send(&node, writes, Author { caller: "writer".into(), transaction: id, is_restore: false }).await {
-                Outcome::Failed(Failure::NotReady) if node.has_exited() => ("unknown", Written::Unknown),
-                Outcome::Failed(failure) if !failure.nothing_written() => ("unknown", Written::Unknown),
-                Outcome::Written(result) => {
-                    ("acknowledged", Written::with_results(keys, vec![Outcome::Written(result)]))
-                }
-                Outcome::Strong(StrongOutcome::Executed { succeeded: true, results }) => {
-                    ("acknowledged", Written::with_results(keys, results))
-                }
-                _ => ("refused", Written::Nothing),
-            };
+        let (name, written) = match send(
+            &node,
+            writes,
+            Author { caller: "writer".into(), transaction: id, is_restore: false, changes: None },
+        )
+        .await
+        {
+            Outcome::Failed(Failure::NotReady) if node.has_exited() => ("unknown", Written::Unknown),
+            Outcome::Failed(failure) if !failure.nothing_written() => ("unknown", Written::Unknown),
+            Outcome::Written(result) => ("acknowledged", Written::with_results(keys, vec![Outcome::Written(result)])),
+            Outcome::Strong(StrongOutcome::Executed { succeeded: true, results }) => {
+                ("acknowledged", Written::with_results(keys, results))
+            }
+            _ => ("refused", Written::Nothing),
+        };
         cluster.count(&format!("history: {name}"));
         let sent = &mut self.sent.borrow_mut()[id as usize];
         sent.end = (written != Written::Unknown).then(|| cluster.now());
@@ -169,7 +173,7 @@ async fn read(
 ) -> Result<Option<HistoryPage>, JobError> {
     let start = cursor.map_or(HistoryStart::Oldest, HistoryStart::After);
     let limit = cluster.pick(&[1, 3, 100, 100, 100]);
-    let query = Box::new(HistoryQuery { keys: keys.clone(), start, limit, only: None });
+    let query = Box::new(HistoryQuery { keys: keys.clone(), start, limit, shard: HistoryShard::ALL, only: None });
     match async { cluster.connect_to_any()?.call_strong(StrongOperation::ReadHistory(query)).await }.await {
         Ok(Outcome::Strong(StrongOutcome::History(page))) if page.changes.len() <= limit => Ok(Some(*page)),
         Err(ListingError::Failed(failure)) if !matches!(failure, Failure::Transaction(_)) => {

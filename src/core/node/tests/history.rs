@@ -12,6 +12,7 @@ use crate::replication::{
 use dunlin_model::base::{KeyPrefix, NodeId, WallTime};
 use dunlin_model::policy::{Policies, PolicyEdit};
 use dunlin_model::register::{Attempt, KeyChange, revision_at};
+use dunlin_model::ring::HistoryShard;
 use dunlin_model::ring::{Layout, PartitionKeys, PartitionRule};
 use std::sync::Arc;
 
@@ -59,7 +60,8 @@ fn read(scene: &mut Scene, at: NodeId, start: HistoryStart, cut_off: &[NodeId]) 
 }
 
 fn try_read(scene: &mut Scene, at: NodeId, start: HistoryStart, cut_off: &[NodeId]) -> Result<HistoryPage, Failure> {
-    let query = HistoryQuery { keys: HistoryKeys::Prefix("s/".into()), start, limit: 10, only: None };
+    let query =
+        HistoryQuery { keys: HistoryKeys::Prefix("s/".into()), start, limit: 10, shard: HistoryShard::ALL, only: None };
     let request = scene.strong_command(at, StrongOperation::ReadHistory(query.into()));
     // A round whose messages were lost must time out first.
     run_for(scene, 1_900, cut_off);
@@ -127,7 +129,8 @@ fn node_that_has_lost_its_policies_does_not_report_a_cursor_as_expired() {
     let start = HistoryStart::After(read(&mut scene, b, HistoryStart::Oldest, &[]).next);
     let view = View { lacks_policies: true, ..View::clone(&scene.view(a, &[])) };
     scene.feed(a, Input::View(Arc::new(view)));
-    let query = HistoryQuery { keys: HistoryKeys::Prefix("s/".into()), start, limit: 10, only: None };
+    let query =
+        HistoryQuery { keys: HistoryKeys::Prefix("s/".into()), start, limit: 10, shard: HistoryShard::ALL, only: None };
     let request = scene.strong_command(a, StrongOperation::ReadHistory(query.into()));
     run_for(&mut scene, 100, &[]);
     assert_eq!(scene.outcome(request), Some(Outcome::Failed(Failure::NotReady)));

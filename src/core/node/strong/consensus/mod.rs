@@ -34,7 +34,7 @@ mod losses;
 pub(super) mod proposal;
 pub(super) mod proposer;
 pub(super) mod read;
-mod recorder;
+pub(super) mod recorder;
 mod replicate;
 pub(super) mod request;
 pub(super) mod summary;

@@ -1,6 +1,6 @@
 //! Turns the writes of a round into the changes of their histories (history rule).
 
-use super::evaluate::stamp;
+use super::evaluate::{Changes, Values, stamp};
 use crate::control::View;
 use crate::replication::{NewContent, NewExpiry, RecordStep, Step};
 use dunlin_model::base::{ClusterVersion, Key, WallTime};
@@ -11,6 +11,7 @@ use dunlin_model::register::{
 };
 use dunlin_model::ring::History;
 use smallvec::SmallVec;
+use std::collections::BTreeMap;
 
 /// Steps wait while the unstored changes in a register have this many bytes, because every round logs all of them.
 const MAX_PENDING_BYTES: usize = 2 << 20;
@@ -28,6 +29,8 @@ const MAX_PREVIOUS_BYTES_WHILE_FULL: usize = 256;
 pub(super) struct Recorder {
     /// The changes of the current step. Each has the position of its transaction in the batch and its real revision.
     changes: Vec<((usize, u64), History, Change)>,
+    /// By history, the number of changes of a transaction that the current step executes as a whole.
+    counts: BTreeMap<u64, u16>,
     /// Counts toward [`MAX_PREVIOUS_BYTES`].
     previous_bytes: usize,
     /// Counts toward [`MAX_PENDING_BYTES`].
@@ -39,7 +42,7 @@ impl Recorder {
         // These keys sort after all others.
         let unstored = register.pending.iter().rev().take_while(|(key, _)| History::id_in(key).is_some());
         let unstored_bytes = unstored.filter_map(|(_, write)| write.change.as_ref()).map(KeyChange::bytes).sum();
-        Recorder { changes: Vec::new(), previous_bytes: 0, unstored_bytes }
+        Recorder { changes: Vec::new(), counts: BTreeMap::new(), previous_bytes: 0, unstored_bytes }
     }
 
     /// Returns whether further steps must wait until some changes are stored.
@@ -90,6 +93,9 @@ impl Recorder {
                     shares_value: false,
                 };
                 self.changes.push(((write.position, revision), history, change));
+                if author.is_some() {
+                    *self.counts.entry(history.id).or_default() += 1;
+                }
             }
             previous = version;
         }
@@ -105,12 +111,16 @@ impl Recorder {
     pub(super) fn finish_step(&mut self, register: &mut Register, view: &View, now: WallTime) -> Vec<(Key, KeyChange)> {
         self.previous_bytes = 0;
         self.changes.sort_by_key(|(order, ..)| *order);
+        let counts = std::mem::take(&mut self.counts);
         let mut writes = Vec::new();
         for (_, history, mut change) in self.changes.drain(..) {
             let partitioning = view.layout().partitioning;
             let partition = partitioning.of(&change.key);
             if view.layouts.newest().cluster_version >= ClusterVersion::V6 {
                 change.share_value();
+                if let Some(author) = &mut change.author {
+                    author.changes = author.changes.or(counts.get(&history.id).copied());
+                }
             }
             if let Some(previous) = &mut change.previous
                 && view.lacks_space(partition)
@@ -140,6 +150,21 @@ fn is_change(key: &Key, old: Option<&Version>, new: Option<&Version>) -> bool {
         (Some(old), Some(new)) if is_lock_renewal(&old.content, &new.content) => false,
         _ => old.into_iter().chain(new).any(|version| !is_lock_queue(key, &version.content)),
     }
+}
+
+/// Returns how many of a transaction's `changes` each history will record, by its id. In two-phase commit, no single step
+/// sees them all.
+pub(crate) fn count_changes(view: &View, before: &Values, changes: &Changes) -> BTreeMap<u64, u16> {
+    let mut counts = BTreeMap::new();
+    for (key, change) in changes {
+        if let Some(history) = view.history_of(key)
+            && view.layouts.newest().cluster_version >= ClusterVersion::V6
+            && is_change(key, before.get(key), change.version().as_ref())
+        {
+            *counts.entry(history.id).or_default() += 1;
+        }
+    }
+    counts
 }
 
 /// Returns [`Step::keys_to_load`], and the keys with a history that `step` changes by releasing their locks in `register`.

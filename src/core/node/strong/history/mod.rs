@@ -51,7 +51,8 @@ pub(super) async fn read(request: &Request, query: HistoryQuery) -> Result<Outco
 
 async fn read_page(request: &Request, history: History, query: &HistoryQuery) -> Result<HistoryPage, Failure> {
     let due = request.io().after(request.remaining() / 2);
-    let partitions = partitions_of(request, &query.keys);
+    let mut partitions = partitions_of(request, &query.keys);
+    partitions.retain(|partition| query.shard.contains(*partition));
     let source = partitions.iter().fold(history.id, |seed, each| xxh3_64_with_seed(&each.0.to_le_bytes(), seed));
     let mut wanted = partitions.clone();
     if let HistoryStart::After(cursor) = &query.start {
@@ -87,8 +88,10 @@ async fn read_page(request: &Request, history: History, query: &HistoryQuery) ->
         }
     }
     page.fill(&records, || request.io().now().time >= due).await?;
+    let reached = page.reached().unwrap_or(now);
     let (changes, positions, has_more) = page.finish();
-    Ok(HistoryPage { changes, next: HistoryCursor { source, positions }, has_more })
+    let lag_ms = if has_more { request.io().now().wall.0.saturating_sub(reached.0).max(1) } else { 0 };
+    Ok(HistoryPage { changes, next: HistoryCursor { source, positions }, has_more, lag_ms })
 }
 
 /// Returns the partitions that can have `keys`, in ascending order.

@@ -101,6 +101,13 @@ impl<'a> Page<'a> {
         }
     }
 
+    /// Returns the time of the oldest change that did not fit, or else the time up to which all started partitions were read.
+    pub(super) fn reached(&self) -> Option<WallTime> {
+        let unfinished = self.backlogs.iter().filter(|backlog| !backlog.positions.is_empty());
+        let known = unfinished.filter_map(|backlog| backlog.last).chain(self.bound).min();
+        known.or(self.changes.keys().next().copied()).map(|(time, ..)| time)
+    }
+
     /// Returns the changes, the first unread position of each partition, and whether any of those has a change.
     pub(super) fn finish(self) -> (Vec<Change>, Vec<u64>, bool) {
         let has_more = self.backlogs.iter().any(|backlog| !backlog.positions.is_empty());

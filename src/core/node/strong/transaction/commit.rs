@@ -11,11 +11,12 @@ use super::queue::{Executed, MAX_BATCH_BYTES, Member, NextBatch};
 use crate::node::context::NodeEvent;
 use crate::node::strong::consensus::evaluate::{Values, evaluate_once, record_bytes};
 use crate::node::strong::consensus::executor::Io;
+use crate::node::strong::consensus::recorder::count_changes;
 use crate::node::strong::consensus::request::{Request, as_unwritten};
 use crate::replication::{Failure, Opening, RecordStep, Step, StepResult, Transaction, TransactionError};
 use dunlin_model::base::limits::MAX_TRANSACTION_VALUE_BYTES;
 use dunlin_model::base::{Key, KeyPrefix, Time};
-use dunlin_model::register::{Attempt, Decision, TransactionRecord, are_several, decided_keys, decision_bytes};
+use dunlin_model::register::{Attempt, Author, Decision, TransactionRecord, are_several, decided_keys, decision_bytes};
 use dunlin_model::ring::PartitionId;
 use futures_util::FutureExt;
 use futures_util::future::{Either, join_all};
@@ -329,12 +330,14 @@ impl Locked {
                 continue;
             }
             results.push((result.map_err(Failure::from), changes.keys().cloned().collect()));
+            let counts = count_changes(&view, &values, &changes);
             for (key, mut change) in changes {
                 values.remove(&key);
                 values.extend(change.version().map(|version| (key.clone(), version)));
-                if view.history_of(&key).is_some() {
+                if let Some(history) = view.history_of(&key) {
+                    let counted = |author| Author { changes: counts.get(&history.id).copied(), ..author };
                     let earlier = decision.remove(&key).flatten();
-                    change = change.in_batch(earlier, position, member.transaction().author.clone());
+                    change = change.in_batch(earlier, position, member.transaction().author.clone().map(counted));
                 }
                 decision.insert(key, Some(change));
             }

@@ -455,7 +455,8 @@ impl Interactive {
         let view = request.io().view();
         if transaction.then.iter().any(|(key, _)| view.history_of(key).is_some()) {
             let caller = self.summary.user.as_str().into();
-            transaction.author = Some(Author { caller, transaction: request.io().random(), is_restore: false });
+            transaction.author =
+                Some(Author { caller, transaction: request.io().random(), is_restore: false, changes: None });
         }
         if let Some(record) = record {
             transaction.idempotency = (!transaction.then.is_empty()).then(|| record.into());

@@ -1,6 +1,6 @@
 // The changes of one key or of a prefix, if its namespace has a history.
 
-import { ApiError, get } from '../lib/api.js';
+import { ApiError, send } from '../lib/api.js';
 import { fromField, fromText, toDisplay } from '../lib/bytes.js';
 import { dateAndTime, size } from '../lib/format.js';
 import { link, queryOf } from '../lib/route.js';
@@ -45,7 +45,7 @@ async function readHistory(scope, known) {
   let { changes, count, next, more } = known ?? { changes: [], count: 0, next: '', more: true };
   try {
     for (let requests = 0; requests === 0 || (more && requests < MAX_PAGE_REQUESTS); requests++) {
-      const page = await get(`changes${queryOf({ ...scope, cursor: next, limit: PAGE_CHANGES })}`);
+      const page = await send('POST', `changes${queryOf({ ...scope, limit: PAGE_CHANGES })}`, { cursor: next });
       /** @type {Change[]} */
       const added = page.changes.slice(-MAX_SHOWN_CHANGES);
       count += page.changes.length;

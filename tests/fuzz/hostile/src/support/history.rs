@@ -17,7 +17,7 @@ const HISTORY: History = History { id: 7, retention_ms: 60_000, complete_from: W
 pub fn history_messages() -> Vec<Message> {
     let (key, partition) = strong_key();
     let attempt = Attempt { started: 5, id: 6 };
-    let author = Some(Author { caller: "user ann".into(), transaction: 8, is_restore: false });
+    let author = Some(Author { caller: "user ann".into(), transaction: 8, is_restore: false, changes: None });
     let version = state().versions[0].clone();
     let change = Change {
         key: key.clone(),
