@@ -146,7 +146,7 @@ pub struct ProblemDetails {
     /// Whether the write may have been applied despite the error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub in_doubt: Option<bool>,
-    /// Whether the same request can safely be sent again.
+    /// Whether the same request can safely be sent again, to any node, and may then succeed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retryable: Option<bool>,
     /// Size of the required quorum.
@@ -279,10 +279,12 @@ impl Code {
 }
 
 impl ProblemDetails {
-    /// Returns a problem without any optional field.
+    /// Returns a problem whose only optional field is `retryable`.
     pub fn new(code: Code, detail: String) -> ProblemDetails {
         let (name, status, title) = code.describe();
         ProblemDetails {
+            // A request with one of these statuses has had no effect.
+            retryable: Some(matches!(status.as_u16(), 408 | 423 | 429 | 503)),
             type_uri: format!("urn:dunlin:problem:{name}"),
             title: title.into(),
             status: status.as_u16(),

@@ -24,6 +24,18 @@ pub(crate) fn key_of(caller: &Caller, head: &Parts, body: &[u8]) -> Result<Optio
     head.headers.first(IDEMPOTENCY_KEY).map(|value| key_from(value, caller, head, body)).transpose()
 }
 
+/// Returns whether sending an accepted request twice has the effect of sending it once.
+pub(crate) fn is_repeatable(head: &Parts) -> bool {
+    let path = head.uri.path();
+    let is_by_route = match path.split('/').nth(1).unwrap_or_default() {
+        "locks" | "uploads" | "query" | "changes" => true,
+        "transactions" => !path.ends_with("/begin") && !path.ends_with("/rollback"),
+        "admin" => head.method != Method::POST,
+        _ => false,
+    };
+    is_by_route || head.method.is_safe() || head.headers.has(IDEMPOTENCY_KEY)
+}
+
 fn key_from(value: &HeaderValue, caller: &Caller, head: &Parts, body: &[u8]) -> Result<IdempotencyKey, Problem> {
     let Some(key) = parse(value.as_bytes()) else {
         let allowed = ["1 to 255 visible ASCII characters, bare or as a quoted string"];
@@ -122,6 +134,26 @@ fn parse(value: &[u8]) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_requests_that_cannot_apply_twice_are_repeatable() {
+        for (line, expected) in [
+            ("GET /kv/a", true),
+            ("PUT /kv/locks/a", false),
+            ("POST /kv", false),
+            ("POST /txn", false),
+            ("POST /locks/acquire", true),
+            ("POST /uploads/1/complete", true),
+            ("POST /transactions/1/commit", true),
+            ("POST /transactions/1/rollback", false),
+            ("PATCH /admin/namespaces/a", true),
+            ("POST /admin/tokens", false),
+        ] {
+            let (method, path) = line.split_once(' ').unwrap();
+            let (head, ()) = hyper::Request::builder().method(method).uri(path).body(()).unwrap().into_parts();
+            assert_eq!(is_repeatable(&head), expected, "{line}");
+        }
+    }
 
     #[test]
     fn quoted_key_equals_the_bare_key_and_malformed_keys_are_refused() {

@@ -120,7 +120,7 @@ fn refusal(mut descriptions: Vec<String>) -> Problem {
          `dunlin restore`",
         descriptions.join("; ")
     );
-    Problem::new(Code::ConfirmationRequired, detail).not_retryable()
+    Problem::new(Code::ConfirmationRequired, detail)
 }
 
 impl Loss {

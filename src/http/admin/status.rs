@@ -184,8 +184,7 @@ pub(super) async fn get_key_placement(request: ApiRequest) -> Result<Response, P
     let key = request.state.service.place(path::decode_key(request.raw_path_parameter())?);
     let status = request.state.service.core().status();
     let found = status.partition_of(&key).and_then(|partition| Some((partition, status.rows.get(partition)?)));
-    let (partition, row) =
-        found.ok_or_else(|| Problem::new(Code::NotReady, "this node has no layout yet").retryable())?;
+    let (partition, row) = found.ok_or_else(|| Problem::new(Code::NotReady, "this node has no layout yet"))?;
     let (key, key_b64) = text_or_base64(key.as_bytes());
     let primaries = status.preferred(&row.primaries);
     let fallbacks = status.preferred(&row.fallbacks);

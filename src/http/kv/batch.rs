@@ -52,12 +52,12 @@ impl ValueBudget<'_> {
         let max = MAX_BATCH_VALUE_BYTES;
         if total > max {
             let detail = format!("the values in this batch response exceed {max} bytes; read this key separately");
-            return Err(Problem::new(Code::Overloaded, detail).retryable().limit(max));
+            return Err(Problem::new(Code::Overloaded, detail).limit(max));
         }
         if total > UNSHARED_VALUE_BYTES && bytes > 0 {
             let permit = self.shared.try_acquire(bytes);
             let detail = "the node has no memory left for the values of batches; read this key separately";
-            self.permits.push(permit.ok_or_else(|| Problem::new(Code::Overloaded, detail).retryable())?);
+            self.permits.push(permit.ok_or_else(|| Problem::new(Code::Overloaded, detail))?);
         }
         self.used_bytes = total;
         Ok(())
@@ -116,7 +116,12 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
         }
     };
     service.execute(&request.caller, operations.into_iter(), idempotency_key, on_reply).await;
-    for (label, result) in labels.into_iter().zip(&executed) {
+    for (label, result) in labels.into_iter().zip(&mut executed) {
+        if let Some(problem) =
+            result.problem.as_mut().filter(|problem| problem.status == 504 && idempotency_key.is_some())
+        {
+            problem.retryable = Some(true);
+        }
         count_result(service, label, result);
     }
     let is_reuse =

@@ -115,9 +115,9 @@ fn problem(error: LockError<ServiceError>) -> Problem {
     let detail = error.to_string();
     match error {
         LockError::Held => Problem::new(Code::LockHeld, detail).retryable(),
-        LockError::Permanent => Problem::new(Code::LockHeld, detail).not_retryable(),
-        LockError::Data | LockError::QueueData => Problem::new(Code::WrongType, detail).not_retryable(),
-        LockError::Lost => Problem::new(Code::LockLost, detail).not_retryable(),
+        LockError::Permanent => Problem::new(Code::LockHeld, detail),
+        LockError::Data | LockError::QueueData => Problem::new(Code::WrongType, detail),
+        LockError::Lost => Problem::new(Code::LockLost, detail),
         LockError::Interrupted => ServiceError::ShuttingDown.into(),
         LockError::Keys(error) => error.into(),
     }

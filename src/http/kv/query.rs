@@ -1,14 +1,13 @@
 //! Parsing of the query parameters of key and batch requests.
 
 use crate::protocol::endpoint::Endpoint;
-use crate::protocol::problem::Problem;
-use crate::protocol::response::{Response, to_json};
+use crate::protocol::problem::{Problem, amend};
+use crate::protocol::response::Response;
 use dunlin_api::{BareUnit, DurationError, Limit, TimeToLive, parse_duration};
 use dunlin_core::replication::{Explain, Quorum, Sloppiness};
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use dunlin_service::kv::{MAX_TTL_MS, Purpose, RequestOptions, Selection, Ttl};
 use dunlin_service::watch::MAX_WAIT_MS;
-use hyper::header::CONTENT_LENGTH;
 use std::time::Duration;
 
 /// The parsed query of a key or batch request.
@@ -80,14 +79,12 @@ pub(super) fn set_option(options: &mut RequestOptions, name: &str, value: &str) 
 
 /// Adds the unit of `timeout` to a server error, if `query` has a bare number that could be meant as seconds.
 pub(crate) fn explain_bare_timeout(query: &str, response: &mut Response) {
-    if let Some(mut problem) = response.extensions().get::<Problem>().cloned()
+    if response.status().is_server_error()
         && let Some(number) = query.split('&').find_map(|pair| digits(pair.strip_prefix("timeout=")?))
         && number <= MAX_TIMEOUT_MS / 1000
     {
-        problem.details.detail += &format!("; timeout={number} is in milliseconds, so write {number}s for seconds");
-        *response.body_mut() = to_json(&problem.details).into();
-        // The router has set the length of the old body, at which hyper would truncate the new one.
-        response.headers_mut().remove(CONTENT_LENGTH);
+        let note = format!("; timeout={number} is in milliseconds, so write {number}s for seconds");
+        amend(response, |details| details.detail += &note);
     }
 }
 

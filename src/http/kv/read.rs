@@ -119,7 +119,7 @@ fn conflict(read: &ReadResponse<'_>, service: &KeyValueService) -> KeyResponse {
         detail.push_str(". The context covers only the included values: read the others with ?sibling=<id>");
     }
     let context = siblings.context.clone();
-    let problem = Problem::new(Code::Siblings, detail).not_retryable().siblings(siblings);
+    let problem = Problem::new(Code::Siblings, detail).siblings(siblings);
     KeyResponse { status: problem.status(), ..with_values(read, context, Payload::Problem(problem)) }
 }
 

@@ -33,7 +33,7 @@ pub(crate) fn check_host(state: &HttpState, head: &Parts, peer: &Peer) -> Result
          accepts only localhost, IP addresses and its configured names. Add the name to the node.allowed_hosts setting, \
          or create a user"
     );
-    Err(Problem::new(Code::Forbidden, detail).with(|details| details.parameter = Some("Host".into())).not_retryable())
+    Err(Problem::new(Code::Forbidden, detail).with(|details| details.parameter = Some("Host".into())))
 }
 
 fn without_port(authority: &str) -> &str {

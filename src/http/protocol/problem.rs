@@ -18,7 +18,7 @@ use dunlin_service::large::MAX_OPEN_UPLOADS;
 use dunlin_service::policies::AccessError;
 use dunlin_service::usage::QuotaError;
 use hyper::StatusCode;
-use hyper::header::{ACCEPT_ENCODING, HeaderName, RETRY_AFTER, WWW_AUTHENTICATE};
+use hyper::header::{ACCEPT_ENCODING, CONTENT_LENGTH, HeaderName, RETRY_AFTER, WWW_AUTHENTICATE};
 use serde_json::{Value, json};
 
 /// The `WWW-Authenticate` header of a 401.
@@ -43,7 +43,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// Creates a problem without any optional field.
+    /// Creates a problem that is retryable only if its status implies that.
     pub fn new(code: Code, detail: impl Into<String>) -> Problem {
         Problem { code, details: Box::new(ProblemDetails::new(code, shortened(detail.into(), MAX_DETAIL_BYTES))) }
     }
@@ -68,7 +68,7 @@ impl Problem {
     }
 
     pub(crate) fn unauthenticated(detail: impl Into<String>) -> Problem {
-        Problem::new(Code::Unauthenticated, detail).not_retryable()
+        Problem::new(Code::Unauthenticated, detail)
     }
 
     /// Sets optional fields.
@@ -81,10 +81,6 @@ impl Problem {
     /// States that the request can safely be sent again.
     pub fn retryable(self) -> Problem {
         self.with(|details| details.retryable = Some(true))
-    }
-
-    pub(crate) fn not_retryable(self) -> Problem {
-        self.with(|details| details.retryable = Some(false))
     }
 
     /// States that the write may have been applied.
@@ -139,6 +135,17 @@ fn shortened(text: String, max_bytes: usize) -> String {
     format!("{start}...{end}")
 }
 
+/// Changes the problem in the response for a server error. Any other response stays as it is.
+pub(crate) fn amend(response: &mut Response, change: impl FnOnce(&mut ProblemDetails)) {
+    if let Some(problem) = response.extensions_mut().get_mut::<Problem>() {
+        change(&mut problem.details);
+        let body = response::to_json(&problem.details);
+        *response.body_mut() = body.into();
+        // The router has set the length of the old body, at which hyper would truncate the new one.
+        response.headers_mut().remove(CONTENT_LENGTH);
+    }
+}
+
 /// The response for a server error keeps the problem as an extension.
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
@@ -176,7 +183,7 @@ impl From<AuthError> for Problem {
             AuthError::NotSynchronized => AccessDenied::NotSynchronized.into(),
             AuthError::Busy => {
                 let detail = "too many password checks are in progress; retry, or use a bearer token";
-                Problem::new(Code::TooManyRequests, detail).retryable()
+                Problem::new(Code::TooManyRequests, detail)
             }
         }
     }
@@ -192,11 +199,11 @@ impl From<AccessDenied> for Problem {
             | AccessDenied::Restoring(_) => Problem::transient(Code::NotReady, detail),
             AccessDenied::Unauthenticated => Problem::unauthenticated(detail),
             AccessDenied::CannotDelegate | AccessDenied::CannotAppend | AccessDenied::CannotReadHistory => {
-                Problem::new(Code::Forbidden, detail).not_retryable()
+                Problem::new(Code::Forbidden, detail)
             }
-            AccessDenied::Forbidden { role, .. } => Problem::new(Code::Forbidden, detail)
-                .with(|details| details.role = Some(role.name().into()))
-                .not_retryable(),
+            AccessDenied::Forbidden { role, .. } => {
+                Problem::new(Code::Forbidden, detail).with(|details| details.role = Some(role.name().into()))
+            }
         }
     }
 }
@@ -213,17 +220,17 @@ impl From<ServiceError> for Problem {
             }
             ServiceError::ContextRequired | ServiceError::DeleteWithoutContext => {
                 let remedy = "send the Dunlin-Context of a read, If-Match, or If-None-Match: * for a new key";
-                Problem::new(Code::PreconditionRequired, format!("{detail}; {remedy}")).not_applied().not_retryable()
+                Problem::new(Code::PreconditionRequired, format!("{detail}; {remedy}")).not_applied()
             }
             ServiceError::QuorumOfStrongKey(name) => {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some(name.into()))
             }
-            ServiceError::WriteOfCounter | ServiceError::FieldOfCounter => Problem::new(Code::WrongType, detail).not_applied().not_retryable(),
+            ServiceError::WriteOfCounter | ServiceError::FieldOfCounter => Problem::new(Code::WrongType, detail).not_applied(),
             ServiceError::ReservedContentType => {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("content-type".into()))
             }
             ServiceError::TooManyUploads => Problem::transient(Code::TooManyRequests, detail).limit(MAX_OPEN_UPLOADS),
-            ServiceError::CounterInTransaction => Problem::new(Code::NotStrong, detail).not_applied().not_retryable(),
+            ServiceError::CounterInTransaction => Problem::new(Code::NotStrong, detail).not_applied(),
             ServiceError::InvalidReset(_) => {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("reset".into()))
             }
@@ -250,9 +257,9 @@ impl From<ServiceError> for Problem {
             ServiceError::IndexRequired { .. } => {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("order_by".into()))
             }
-            ServiceError::ValuesSkipped(_) => Problem::new(Code::ValuesSkipped, detail).not_retryable(),
+            ServiceError::ValuesSkipped(_) => Problem::new(Code::ValuesSkipped, detail),
             ServiceError::InvalidPattern(_) => Problem::new(Code::ParameterInvalid, detail),
-            ServiceError::TooManyListings | ServiceError::FilterTimeout => Problem::new(Code::Overloaded, detail).retryable(),
+            ServiceError::TooManyListings | ServiceError::FilterTimeout => Problem::new(Code::Overloaded, detail),
             ServiceError::ChangeBlocked(_) => Problem::transient(Code::NotReady, format!("{detail}; {SAFE_TO_RETRY}")),
             ServiceError::ShuttingDown => Problem::new(Code::NotReady, detail),
             ServiceError::UnexpectedOutcome { in_doubt } => Failure::Internal { in_doubt }.into(),
@@ -275,11 +282,11 @@ impl From<UploadError> for Problem {
     fn from(error: UploadError) -> Problem {
         let detail = error.to_string();
         match error {
-            UploadError::NotFound => Problem::new(Code::NotFound, detail).not_retryable(),
+            UploadError::NotFound => Problem::new(Code::NotFound, detail),
             UploadError::PartMissing(_) => Problem::new(Code::PartMissing, detail).not_applied(),
             UploadError::TooManyParts => Problem::new(Code::ValueTooLarge, detail).limit(MAX_UPLOAD_PARTS.into()),
             UploadError::InDoubt => Problem::new(Code::OutcomeUnknown, detail).in_doubt(),
-            UploadError::Incomplete => Problem::new(Code::ValueIncomplete, detail).not_retryable(),
+            UploadError::Incomplete => Problem::new(Code::ValueIncomplete, detail),
             UploadError::Failed(failure) => failure.into(),
         }
     }
@@ -304,7 +311,7 @@ impl From<Failure> for Problem {
                     "only {acks} of {required} required replicas acknowledged the write in time; it may or may not have \
                      been applied"
                 );
-                Problem::new(Code::OutcomeUnknown, detail).in_doubt().not_retryable().quorum(required, acks)
+                Problem::new(Code::OutcomeUnknown, detail).in_doubt().quorum(required, acks)
             }
             Failure::ReadTimeout { required, responses } => {
                 let detail = format!("only {responses} of {required} required replicas responded to the read in time");
@@ -332,11 +339,9 @@ impl From<Failure> for Problem {
             // Clients take only a 504 to mean that a write may have been applied.
             Failure::Internal { in_doubt: true } => {
                 let detail = format!("{INTERNAL_ERROR}; the write may or may not have been applied");
-                Problem::new(Code::OutcomeUnknown, detail).in_doubt().not_retryable()
+                Problem::new(Code::OutcomeUnknown, detail).in_doubt()
             }
-            Failure::Internal { in_doubt: false } => {
-                Problem::new(Code::InternalError, INTERNAL_ERROR).not_applied().not_retryable()
-            }
+            Failure::Internal { in_doubt: false } => Problem::new(Code::InternalError, INTERNAL_ERROR).not_applied(),
         }
     }
 }
@@ -392,7 +397,7 @@ impl From<TransactionError> for Problem {
             TransactionError::TooDeep => exceeds(Code::TransactionTooLarge, MAX_TRANSACTION_DEPTH),
             TransactionError::ValueTooLarge => exceeds(Code::ValueTooLarge, MAX_TRANSACTION_VALUE_BYTES),
         };
-        problem.not_applied().not_retryable()
+        problem.not_applied()
     }
 }
 
@@ -423,7 +428,7 @@ impl From<PatchError> for Problem {
 fn sibling_limit(limit: usize, unit: &str) -> Problem {
     let detail =
         format!("the key would exceed its limit of {limit} {unit}; read the key and write with the returned context");
-    Problem::new(Code::Siblings, detail).not_applied().not_retryable().limit(limit)
+    Problem::new(Code::Siblings, detail).not_applied().limit(limit)
 }
 
 impl From<AccessError> for Problem {

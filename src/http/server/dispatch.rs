@@ -9,12 +9,12 @@ use crate::middleware::{access, cors};
 use crate::peer::Peer;
 use crate::protocol::body;
 use crate::protocol::endpoint::Endpoint;
-use crate::protocol::problem::Problem;
+use crate::protocol::problem::{Problem, amend};
 use crate::protocol::request_headers::RareHeaders;
 use crate::protocol::response::{self, Response};
 use crate::routing::SharedBody;
 use crate::state::HttpState;
-use crate::{connections, kv, watch};
+use crate::{connections, idempotency, kv, watch};
 use axum::response::IntoResponse;
 use dunlin_api::Role;
 use hyper::body::{Body, Incoming};
@@ -51,6 +51,9 @@ pub(super) async fn respond(state: &Arc<HttpState>, request: Request<Incoming>, 
     };
     if let Some(query) = head.uri.query() {
         kv::explain_bare_timeout(query, &mut response);
+    }
+    if response.status() == StatusCode::GATEWAY_TIMEOUT && idempotency::is_repeatable(&head) {
+        amend(&mut response, |details| details.retryable = Some(true));
     }
     audit(state, peer, &head, endpoint, &response);
     let took = started.elapsed();

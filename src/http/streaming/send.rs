@@ -40,7 +40,7 @@ pub(crate) async fn send(
         }
         Selected::Unsatisfiable => {
             let problem = Problem::new(Code::RangeNotSatisfiable, format!("the value has {size} bytes"));
-            let mut response = problem.not_retryable().into_response();
+            let mut response = problem.into_response();
             response::set(&mut response, CONTENT_RANGE, format!("bytes */{size}"));
             return Ok(response);
         }

@@ -13,5 +13,6 @@ mod locks;
 mod lost_commits;
 mod pages;
 mod partition_keys;
+mod plain_clients;
 mod schemas;
 mod transactions;
