@@ -119,7 +119,7 @@ impl KeyView {
     pub fn is_described_by(&self, token: &Token) -> bool {
         let visible: DotSet = self.values.iter().flat_map(|value| value.dots.iter().copied()).collect();
         let expired = self.live.difference(&visible);
-        token.live_hash == self.live_hash && expired.difference(&token.context) == expired
+        token.live_hash == self.visible_hash().unwrap_or(0) && expired.difference(&token.context) == expired
     }
 
     /// Returns a token that covers `values` and the versions that they superseded, but no other live version
@@ -136,7 +136,8 @@ impl KeyView {
             self.context.without(&spared)
         };
         context.union(&returned);
-        Token { context, live_hash: self.live_hash }.sign(secret, key, &returned)
+        // All states without a value have one hash, because a purge must not invalidate their tags.
+        Token { context, live_hash: self.visible_hash().unwrap_or(0) }.sign(secret, key, &returned)
     }
 }
 

@@ -34,7 +34,7 @@ pub enum EntityTags<T = String> {
 #[derive(Debug, Default)]
 pub(super) struct VerifiedPreconditions {
     context: Option<Token>,
-    pub(super) if_match: Option<EntityTags<Token>>,
+    if_match: Option<EntityTags<Token>>,
     pub(super) if_none_match: Option<EntityTags<Token>>,
 }
 
@@ -103,6 +103,11 @@ impl EntityTags<Token> {
         }
     }
 
+    /// Returns whether all tags are from responses that showed no value.
+    fn is_of_absence(&self) -> bool {
+        matches!(self, EntityTags::Listed(tokens) if !tokens.is_empty() && tokens.iter().all(|token| token.live_hash == 0))
+    }
+
     /// Returns whether a tag matches the state with this hash of live dots. `None` stands for a key without a value.
     pub(super) fn matches(&self, live_hash: Option<u64>) -> bool {
         live_hash.is_some_and(|live_hash| match self {
@@ -113,6 +118,13 @@ impl EntityTags<Token> {
 }
 
 impl VerifiedPreconditions {
+    /// Returns whether `if_match` allows this state. The tag of a 404 stands for the absence of a value.
+    pub(super) fn allows(&self, live_hash: Option<u64>) -> bool {
+        self.if_match
+            .as_ref()
+            .is_none_or(|tags| tags.matches(live_hash) || (live_hash.is_none() && tags.is_of_absence()))
+    }
+
     /// Converts the preconditions for a write. Without an explicit context, the `if_match` tags serve as the context.
     pub(super) fn for_write(self) -> Result<WriteConditions, ServiceError> {
         let hashes = |tokens: &[Token]| tokens.iter().map(|token| token.live_hash).collect();
@@ -120,6 +132,7 @@ impl VerifiedPreconditions {
         let (seen, condition) = match (self.if_match, self.if_none_match) {
             (None, None) => (context, Condition::Always),
             (Some(EntityTags::Any), None) => (context, Condition::Exists),
+            (Some(tags), None) if tags.is_of_absence() => (context, Condition::Absent),
             (Some(EntityTags::Listed(tokens)), None) => {
                 (context.or_else(|| Some(union(&tokens))), Condition::LiveHashIn(hashes(&tokens)))
             }
@@ -136,8 +149,7 @@ impl VerifiedPreconditions {
         // The hash of a key without a value is 0.
         let expected = self.context.as_ref().map(|token| Some(token.live_hash).filter(|hash| *hash != 0));
         let is_satisfiable = expected.is_none_or(|state| {
-            self.if_match.as_ref().is_none_or(|tags| tags.matches(state))
-                && !self.if_none_match.as_ref().is_some_and(|tags| tags.matches(state))
+            self.allows(state) && !self.if_none_match.as_ref().is_some_and(|tags| tags.matches(state))
         });
         let explicit = self.for_write()?.condition;
         let condition = match expected {

@@ -261,7 +261,7 @@ impl ReadResponse<'_> {
 
     pub(super) fn evaluate(&self, conditions: &VerifiedPreconditions) -> ReadStatus {
         let hash = self.view.visible_hash();
-        if conditions.if_match.as_ref().is_some_and(|tags| !tags.matches(hash)) {
+        if !conditions.allows(hash) {
             return ReadStatus::PreconditionFailed { etag: self.context([]) };
         }
         match &conditions.if_none_match {

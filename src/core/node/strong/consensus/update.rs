@@ -60,7 +60,8 @@ impl<'a> Evaluation<'a> {
         let executed = |succeeded, result| StrongOutcome::Executed { succeeded, results: vec![result] };
         let is_outdated = self.counter_epoch.is_some() && is_counter_newer(seen.as_ref(), self.visible, self.wall);
         if is_outdated || !condition_holds(condition, self.visible, &self.losers, self.wall) {
-            let failed = Outcome::PreconditionFailed { live_hash: self.visible.live_hash() };
+            let live_hash = if has_value(&self.visible.versions, self.wall) { self.visible.live_hash() } else { 0 };
+            let failed = Outcome::PreconditionFailed { live_hash };
             return Ok((executed(false, failed), Changes::new()));
         }
         let mut context = self.superseded();
