@@ -46,8 +46,9 @@ pub enum BatchOperation {
         /// Replaces `key` with base64, for bytes that are not UTF-8.
         #[serde(skip_serializing_if = "Option::is_none")]
         key_b64: Option<String>,
-        /// The value, if it is UTF-8.
+        /// The value, if it is UTF-8. Other JSON than a string is stored as its text, by default as `application/json`.
         #[serde(skip_serializing_if = "Option::is_none")]
+        #[schema(value_type = Option<Value>)]
         value: Option<String>,
         /// Replaces `value` with base64, for bytes that are not UTF-8.
         #[serde(skip_serializing_if = "Option::is_none")]

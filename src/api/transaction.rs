@@ -31,9 +31,9 @@ pub struct TxnComparison {
     /// Replaces `key` with base64, for bytes that are not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_b64: Option<String>,
-    /// The value, if it is UTF-8.
+    /// The value, if it is UTF-8. Other JSON than a string stands for its exact text.
     #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
+    #[schema(value_type = Option<Value>)]
     pub value: Option<String>,
     /// Replaces `value` with base64, for bytes that are not UTF-8.
     #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]

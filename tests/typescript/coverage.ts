@@ -28,7 +28,7 @@ type FreeForm =
   | `${"put_value" | "post_value" | "put_part"}.body`
   | `${"get_value" | "patch_value"}.data`
   | "patch_value.body"
-  | `${"run_batch.body.ops" | `run_txn.body.${"then" | "else"}`}.value`
+  | `${"run_batch.body.ops" | `run_txn.body.${"if" | "then" | "else"}`}.value`
   | `${"export_credentials.data" | "import_credentials.body" | "complete_restore.body"}.${string}.${string}`
   | `compat_${"lock" | "unlock"}.${"body" | "error"}.${string}`
   | `${"query_keys.body" | "run_txn.body.if"}.where.${"eq" | "ne" | "contains"}`

@@ -157,7 +157,7 @@ fn count_result(service: &KeyValueService, label: &'static str, result: &BatchRe
     }
 }
 
-/// Parses a batch or a transaction. Only a body in which a patch or a `where` is not a string needs a second pass.
+/// Parses a batch or a transaction. Only a body in which a value, a patch or a `where` is not a string needs a second pass.
 pub(super) fn parse_body<T: DeserializeOwned>(body: &[u8]) -> serde_json::Result<T> {
     serde_json::from_slice(body).or_else(|error| serde_json::from_str(&quote_operands(body).ok_or(error)?))
 }

@@ -271,7 +271,7 @@ const WANT_CONTENT_DIGEST: Parameter =
 const WANT_REPR_DIGEST: Parameter =
     header("Want-Repr-Digest", Kind::Text, Value("sha-256=1"), "Return `Repr-Digest` for a value of up to 1 MiB");
 const TTL_HEADER: Parameter =
-    header("Dunlin-TTL", Kind::Ttl, Value("600"), "Alternative to the `ttl` parameter. Cannot be combined with it.");
+    header("Dunlin-TTL", Kind::Ttl, Value("10m"), "Alternative to the `ttl` parameter. Cannot be combined with it.");
 const METADATA: Parameter = header(
     "Dunlin-Meta-*",
     Kind::Text,

@@ -12,6 +12,7 @@ mod json;
 mod json_text;
 mod json_tree;
 mod matcher;
+mod operands;
 mod patch;
 mod pattern;
 mod pointer;
@@ -27,6 +28,7 @@ pub use index::{
 pub use json::MAX_OPERAND_DEPTH;
 pub use json_text::{JsonText, count_elements, is_json, without_byte_order_mark};
 pub use matcher::{Matcher, PatternError, PatternErrorKind};
-pub use patch::{Patch, PatchError, PatchFormat, quote_operands};
+pub use operands::quote_operands;
+pub use patch::{Patch, PatchError, PatchFormat};
 pub use pointer::{MAX_POINTER_BYTES, MAX_POINTER_DEPTH, Pointer, PointerError};
 pub use term::{entries_at, order_term, positions_of_tie, tie_of};

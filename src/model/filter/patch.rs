@@ -7,7 +7,6 @@ use super::json_tree::{Expander, Members, Tree, canonical};
 use super::pointer::{Pointer, check_syntax};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -350,55 +349,11 @@ impl Operation {
     }
 }
 
-/// Rewrites the body of a batch or a transaction, so that each patch and each `where` that is an object or an array
-/// becomes a string with its text. Deserializing it directly would round its numbers. Returns `None` if the body is
-/// not JSON.
-pub fn quote_operands(body: &[u8]) -> Option<String> {
-    let mut tokens = Tokens::of_document(body)?;
-    let mut uncopied = tokens.rest();
-    let mut quoted = String::new();
-    let mut depth = 0_usize;
-    loop {
-        match tokens.token() {
-            "" => return Some(quoted + uncopied),
-            "{" if depth == 2 => {
-                if let Some((operand, rest)) = find_operand(&mut tokens) {
-                    quoted.push_str(uncopied.get(..uncopied.len() - rest.len() - operand.len())?);
-                    quoted.push_str(&Value::from(operand).to_string());
-                    uncopied = rest;
-                }
-            }
-            "{" | "[" => depth += 1,
-            "}" | "]" => depth -= 1,
-            _ => {}
-        }
-    }
-}
-
-/// Consumes the members of an operation or a comparison. If it has an unquoted patch or `where`, returns that and all
-/// text after it.
-fn find_operand<'a>(tokens: &mut Tokens<'a>) -> Option<(&'a str, &'a str)> {
-    let mut is_patch = false;
-    let mut found = None;
-    let mut conditions = None;
-    while tokens.has_item() {
-        let name = tokens.token();
-        let value = tokens.value();
-        match name {
-            r#""op""# => is_patch = value == r#""patch""#,
-            r#""value""# | r#""patch""# if value.starts_with(['{', '[']) => found = Some((value, tokens.rest())),
-            r#""where""# if value.starts_with(['{', '[']) => conditions = Some((value, tokens.rest())),
-            _ => {}
-        }
-    }
-    if is_patch { found } else { conditions }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     fn apply(document: &str, patch: &str) -> Result<String, PatchError> {
         Patch::new(PatchFormat::infer(patch.as_bytes()), patch.to_owned().into())?.apply(document.as_bytes())
@@ -468,13 +423,6 @@ mod tests {
     fn appends_are_not_charged_for_the_length_of_the_array() {
         let patch = format!("[{}]", vec![r#"{"op":"add","path":"/-","value":1}"#; 25_000].join(","));
         assert_eq!(apply("[]", &patch).map(|patched| patched.len()), Ok(50_001));
-    }
-
-    #[test]
-    fn only_the_patches_of_a_batch_are_quoted() {
-        let body =
-            |patch| format!(r#"{{"ops": [{{"op": "put", "value": [1]}}, {{"value": {patch}, "op": "patch"}}]}}"#);
-        assert_eq!(quote_operands(body(r#"{"a": 1e400}"#).as_bytes()), Some(body(r#""{\"a\": 1e400}""#)));
     }
 
     fn documents() -> impl Strategy<Value = Value> {

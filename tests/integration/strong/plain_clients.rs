@@ -30,3 +30,23 @@ fn etag_of_a_404_matches_while_the_key_has_no_value() {
         assert_eq!(value(node.send(get(key))), "y");
     }
 }
+
+#[test]
+fn json_values_need_no_quotes_and_keep_their_text() {
+    let (_cluster, node) = single_node(&[]);
+    expect(200, make_strong(&node, "s/"));
+    for text in [r#"{"n": 1.10, "big": 123456789012345678901234567890}"#, "[1]", "-5", "true"] {
+        let put = format!(r#"[{{"op": "put", "key": "s/a", "value": {text}}}]"#);
+        let send = |path, body: String| expect(200, node.send(post(path, &json!(null)).body(body))).json().unwrap();
+        send("/batch", format!(r#"{{"ops": {put}}}"#));
+        assert_eq!(
+            send("/txn", format!(r#"{{"if": [{{"key": "s/a", "value": {text}}}], "then": {put}}}"#))["succeeded"],
+            true
+        );
+        let read = node.send(get("s/a"));
+        assert_eq!(read.header("content-type"), Some("application/json"));
+        assert_eq!(value(read), text);
+    }
+    let null = json!({"ops": [{"op": "put", "key": "s/a", "value": null}]});
+    expect_problem(400, "request_malformed", node.send(post("/batch", &null)));
+}
