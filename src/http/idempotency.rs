@@ -41,13 +41,15 @@ fn key_from(value: &HeaderValue, caller: &Caller, head: &Parts, body: &[u8]) -> 
         let allowed = ["1 to 255 visible ASCII characters, bare or as a quoted string"];
         return Err(Problem::invalid_parameter("Idempotency-Key", "is malformed", &allowed));
     };
-    let mut headers: Vec<_> = head.headers.iter().filter(|(name, _)| affects_write(&head.method, name)).collect();
+    let mut headers: Vec<_> = head.headers.iter().filter(|(name, _)| affects_write(head, name)).collect();
     headers.sort_by(|(one, _), (other, _)| one.as_str().cmp(other.as_str()));
     // The bytes of a value count.
-    let json = if head.method == Method::PUT { None } else { parse_json(body).map(|json| hash_json(&json)) };
+    let json = if has_value(head) { None } else { parse_json(body).map(|json| hash_json(&json)) };
     let body = json.as_ref().map_or(body, |hash| hash.as_slice());
     let ttl = query_values(head, "ttl").next().unwrap_or_default();
     let mut fields = vec![head.method.as_str().as_bytes(), ttl.as_bytes(), body];
+    let prefix = query_values(head, "prefix").next().and_then(percent_decoded);
+    fields.extend(prefix.as_deref());
     for (name, value) in headers {
         fields.extend([name.as_str().as_bytes(), value.as_bytes()]);
     }
@@ -61,7 +63,7 @@ fn key_from(value: &HeaderValue, caller: &Caller, head: &Parts, body: &[u8]) -> 
     }
     let path = percent_decoded(head.uri.path()).unwrap_or_default();
     let claim = (!is_automatic).then(|| hash(&[&fingerprint, &path]));
-    Ok(IdempotencyKey { id: hash(&[owner.as_bytes(), key.as_slice()]), fingerprint, claim })
+    Ok(IdempotencyKey { id: hash(&[owner.as_bytes(), key.as_slice()]), fingerprint, claim, is_automatic })
 }
 
 fn parse_json(text: &[u8]) -> Option<JsonText> {
@@ -96,13 +98,18 @@ fn hash_json(json: &JsonText) -> [u8; 32] {
     hasher.finalize().into()
 }
 
-fn affects_write(method: &Method, name: &HeaderName) -> bool {
+/// Returns whether the body is stored as a value.
+fn has_value(head: &Parts) -> bool {
+    head.method == Method::PUT || head.uri.path() == "/kv"
+}
+
+fn affects_write(head: &Parts, name: &HeaderName) -> bool {
     if *name == CONTENT_TYPE {
-        return *method == Method::PUT || *method == Method::PATCH;
+        return has_value(head) || head.method == Method::PATCH;
     }
     [CONTEXT, EXPORTED_METADATA, IF_MATCH, IF_NONE_MATCH, TTL].contains(name)
         || name.as_str().starts_with(META_PREFIX)
-        || (*method == Method::PUT && STORED.contains(name))
+        || (has_value(head) && STORED.contains(name))
 }
 
 fn hash(fields: &[&[u8]]) -> [u8; 32] {

@@ -255,7 +255,7 @@ impl StrongClients {
                     let mut id = [0; 32];
                     id[..8].copy_from_slice(&request.to_le_bytes());
                     if !transaction.written_keys().is_empty() {
-                        let key = IdempotencyKey { id, fingerprint: id, claim: None };
+                        let key = IdempotencyKey { id, fingerprint: id, claim: None, is_automatic: false };
                         let keys = Vec::from_iter(transaction.client_keys());
                         transaction.idempotency = Idempotency::of_keys(key, &keys, self.partitioning);
                     }

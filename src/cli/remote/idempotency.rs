@@ -4,7 +4,7 @@
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct IdempotencyArgs {
     /// Unique name of this write. The write is repeated if a node fails, and applies only once, even if the command
-    /// runs again within ten minutes. Not for convergent counters
+    /// runs again within ten minutes
     #[arg(long, value_name = "NAME")]
     idempotency_key: Option<String>,
 }

@@ -354,6 +354,9 @@ impl Outcome {
         match self {
             Outcome::Read(read) => Outcome::Read(ReadResult { responses: acks, replicas, ..read }),
             Outcome::Written(written) => Outcome::Written(WriteResult { acks, replicas, ..written }),
+            Outcome::Incremented { value, written } => {
+                Outcome::Incremented { value, written: WriteResult { acks, replicas, ..*written }.into() }
+            }
             other => other,
         }
     }

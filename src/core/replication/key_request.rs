@@ -1,6 +1,6 @@
 //! A client's request for one key, and the choice of the protocol that executes it.
 
-use super::command::{Command, Condition, Operation};
+use super::command::{Command, Condition, CounterOperation, NewContent, NewExpiry, Operation};
 use super::options::{Options, Sloppiness};
 use super::transaction::{
     Comparison, Idempotency, InteractiveOperation, InteractiveRequest, KeyOperation, Transaction, TransactionId,
@@ -82,11 +82,22 @@ impl KeyRequest {
         Command { key: self.key, operation: self.operation, options: self.options }
     }
 
-    /// Returns the request for the register of an eventual key, or `None` for an increment or a reset of a counter.
+    /// Returns the request for the register of an eventual key, or `None` for the cleanup of a counter.
     pub(crate) fn into_update(self) -> Option<KeyUpdate> {
-        let (operation, seen, condition) = self.operation.into_parts()?;
+        let is_counted = matches!(self.operation, Operation::Counter(_)) && self.operation.adds_value();
+        let (operation, seen, condition) = match self.operation {
+            Operation::Counter(CounterOperation::Increment { by, ttl_ms }) => {
+                (KeyOperation::Increment { by, ttl_ms }, None, Condition::Always)
+            }
+            Operation::Counter(CounterOperation::Set { value, ttl_ms }) => {
+                let value = value.to_string().into();
+                let content = NewContent { value, expiry: NewExpiry::Ttl(ttl_ms), ..NewContent::default() };
+                (KeyOperation::Put(content), None, Condition::Always)
+            }
+            operation => operation.into_parts()?,
+        };
         let update = KeyUpdate::new(self.key, operation, condition, &self.options);
-        Some(KeyUpdate { seen, idempotency: self.idempotency, ..update })
+        Some(KeyUpdate { seen, idempotency: self.idempotency, is_counted, ..update })
     }
 
     /// Returns the transaction that has the effect of this request on a strong key, or `None` for a counter.
@@ -147,7 +158,7 @@ fn needs_majorities(options: &Options) -> bool {
 mod tests {
     use super::KeyRoute::{Coordinator, OpenTransaction, Register};
     use super::*;
-    use crate::replication::{ContentPatch, CounterOperation, IdempotencyKey, NewContent, NewExpiry};
+    use crate::replication::{ContentPatch, IdempotencyKey};
     use dunlin_model::base::{Keyspace, NodeId};
     use dunlin_model::causal::DotSet;
     use dunlin_model::filter::{Patch, PatchFormat};
@@ -177,7 +188,7 @@ mod tests {
         let counter = |operation| request(Operation::Counter(operation));
         let patch = Patch::new(PatchFormat::infer(b"{}"), "{}".into()).unwrap();
         let patch = ContentPatch { patch, expiry: NewExpiry::default(), max_bytes: 100 };
-        let key = IdempotencyKey { id: [1; 32], fingerprint: [2; 32], claim: None };
+        let key = IdempotencyKey { id: [1; 32], fingerprint: [2; 32], claim: None, is_automatic: false };
         let idempotency = Idempotency::of_keys(key, &[&Key::new("k").unwrap()], Partitioning::default());
         let idempotent = |request| KeyRequest { idempotency: idempotency.clone(), ..request };
         let weak = Options { w: Count(1), ..default };

@@ -176,6 +176,8 @@ pub struct IdempotencyKey {
     pub fingerprint: [u8; 32],
     /// Like `fingerprint`, but also of the request's keys. `None` if no other request can have this `id` (claim rule).
     pub claim: Option<[u8; 32]>,
+    /// Whether a client library has added the key, without being asked to.
+    pub is_automatic: bool,
 }
 
 /// The record that a transaction writes together with its changes. If the record exists, the transaction changes nothing
@@ -366,6 +368,17 @@ impl IdempotencyKey {
         let key = IdempotencyKey { fingerprint: self.claim?, ..self };
         let record = Idempotency::new(key, partitioning, partitioning.partition_of_hash(xxh3_64(&self.id)));
         Some(Transaction { idempotency: Some(Box::new(record)), ..Transaction::default() })
+    }
+
+    /// Like [`Self::claim_transaction`], for a request that generates a key. Its last result is a read of the `name` that the
+    /// first such request has proposed.
+    pub fn naming_transaction(self, partitioning: Partitioning, name: Bytes) -> Option<Transaction> {
+        let claim =
+            IdempotencyKey { claim: self.claim.or(Some(self.fingerprint)), ..self }.claim_transaction(partitioning)?;
+        // The name passes through the key of the record, which then replaces it.
+        let record = &claim.idempotency.as_ref()?.record;
+        let put = KeyOperation::Put(NewContent { value: name, ..NewContent::default() });
+        Some(Transaction { then: vec![(record.clone(), put), (record.clone(), KeyOperation::Get)], ..claim })
     }
 }
 

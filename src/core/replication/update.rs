@@ -28,13 +28,26 @@ pub struct KeyUpdate {
     pub w: Quorum,
     /// The zone of the node that has received the request, if `w` is a local quorum.
     pub zone: String,
+    /// Whether `operation` increments a counter, or resets it to the decimal value of a put. Requires cluster version 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_counted: bool,
 }
 
 impl KeyUpdate {
     /// Returns an update without a context, which has the quorums of `options`.
     pub fn new(key: Key, operation: KeyOperation, condition: Condition, options: &Options) -> KeyUpdate {
         let Options { r, w, .. } = *options;
-        KeyUpdate { key, operation, condition, seen: None, idempotency: None, r, w, zone: String::new() }
+        KeyUpdate {
+            key,
+            operation,
+            condition,
+            seen: None,
+            idempotency: None,
+            r,
+            w,
+            zone: String::new(),
+            is_counted: false,
+        }
     }
 
     /// Returns an upper bound in bytes on the new data, or `None` if the update stores no value. The value that a patch or a touch

@@ -98,10 +98,10 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
         slots.push((key, parsed.map(|operation| operations.push(operation)).err()));
     }
     let idempotency_key = idempotency::key_of(&request.caller, &request.head, &received.value)?;
-    if idempotency_key.is_some() {
+    if let Some(idempotency_key) = idempotency_key {
         for operation in &operations {
             if let Operation::Write(write, _) = operation {
-                check_idempotent(service, &write.key, &options)?;
+                check_idempotent(service, &write.key, &options, idempotency_key)?;
             }
         }
     }

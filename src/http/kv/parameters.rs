@@ -92,6 +92,7 @@ pub(super) const POST: Endpoint = per_key(
         CONTENT_LANGUAGE,
         CONTENT_DIGEST,
         TRANSACTION,
+        IDEMPOTENCY_KEY,
     ],
 );
 pub(super) const LIST: Endpoint = per_key(
@@ -221,7 +222,7 @@ const IDEMPOTENCY_KEY: Parameter = header(
     Kind::Text,
     Value("8e03978e-40d5-43e8-bc93-6894a57f9324"),
     "A unique value of 1 to 255 visible ASCII characters. For ten minutes, a repeat of the request through any node \
-     writes nothing and returns the first outcome. The keys must be strong.",
+     writes nothing and returns the first outcome.",
 );
 const IF_MATCH: Parameter = header(
     "If-Match",

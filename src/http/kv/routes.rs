@@ -107,7 +107,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .headers(&[NEXT]),
         Route::new(POST, routes!(value::post_value))
             .errors(&[
-                &[Code::KeyTooLong],
+                &[Code::KeyTooLong, Code::IdempotencyKeyReused],
                 CONDITION_ERRORS,
                 BODY_ERRORS,
                 QUORUM_ERRORS,

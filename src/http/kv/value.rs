@@ -20,12 +20,13 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use dunlin_api::header::{CONSISTENCY, IDEMPOTENCY_KEY, TYPE};
 use dunlin_api::{Code, Consistency, GeneratedKey, Role, Siblings, Timestamp, text_or_base64};
+use dunlin_core::replication::IdempotencyKey;
 use dunlin_model::base::{Key, WallTime};
 use dunlin_model::filter::Patch;
 use dunlin_service::auth::Caller;
 use dunlin_service::kv::{
     self as kv, GetRequest, KeyOrigin, Operation, PreparedPut, ReadResponse, Reply, RequestOptions, Ttl, Write,
-    WriteRequest, stored_header,
+    WriteRequest, claim_generated_key, stored_header,
 };
 use dunlin_service::watch::get_when_changed;
 use hyper::body::{Body, Incoming};
@@ -224,7 +225,7 @@ async fn put_value(
         // Boxed so that it does not enlarge the future of other writes.
         return Ok(write_response(Box::pin(state.service.execute_one(caller, reset, idempotency_key)).await, state));
     }
-    Ok(write_response(store_body(state, caller, head, request, ttl, body).await?, state))
+    Ok(write_response(store_body(state, caller, head, request, ttl, body, &mut None).await?, state))
 }
 
 /// Parses the headers that all writes have.
@@ -236,13 +237,15 @@ fn write_request(caller: &Caller, head: &Parts, key: Key, options: RequestOption
     Ok(WriteRequest::new(key, options, preconditions))
 }
 
+/// Writes the body as a value. Sets `first_key` if an earlier request with the same idempotency key may have generated it.
 async fn store_body<'a>(
     state: &'a HttpState,
     caller: &Caller,
     head: &Parts,
-    request: WriteRequest,
+    mut request: WriteRequest,
     ttl: Option<Ttl>,
     body: &mut Incoming,
+    first_key: &mut Option<Key>,
 ) -> Result<Reply<kv::Response<'a>>, Problem> {
     let attributes = headers::attributes(&head.headers, ttl)?;
     let inline_bytes = state.limits.max_inline_value_bytes();
@@ -262,7 +265,12 @@ async fn store_body<'a>(
         }
         received => received?,
     };
-    let idempotency_key = idempotency::key_of(caller, head, &received.value)?;
+    let mut idempotency_key = idempotency::key_of(caller, head, &received.value)?;
+    if let Some(unclaimed) = idempotency_key.filter(|_| request.origin == KeyOrigin::Generated) {
+        request.key = Box::pin(claim_generated_key(&state.service, caller, &request, unclaimed)).await?;
+        *first_key = Some(request.key.clone());
+        idempotency_key = Some(IdempotencyKey { claim: None, ..unclaimed });
+    }
     let put = Write::Put(attributes, std::mem::take(&mut received.value));
     Ok(state.service.execute_one(caller, Operation::Write(request, put), idempotency_key).await)
 }
@@ -313,7 +321,7 @@ async fn delete_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key
 /// Write a value under a generated key
 ///
 /// With `prefix`, the key is the prefix and a UUIDv7, so the keys of one prefix sort by time. Without it, the key is 22
-/// random characters. Every request generates another key, so repeating one after a 504 can store the value twice.
+/// random characters. A repeated request stores the value again under another key, unless it has an `Idempotency-Key`.
 #[utoipa::path(
     post, path = "/kv", tag = "kv",
     request_body(content = Value, content_type = "*/*", example = "hello"),
@@ -330,8 +338,10 @@ pub(super) async fn post_value(request: ApiRequest) -> Result<Response, Problem>
     };
     let request = write_request(&caller, &head, path::parse_key(&name)?, options)?;
     let request = WriteRequest { origin: KeyOrigin::Generated, ..request };
-    let reply = store_body(&state, &caller, &head, request, ttl, &mut *body.lock().await).await?;
-    Ok(respond(reply, &state, |written| with_generated_key(written, &name)))
+    let mut first_key = None;
+    let reply = store_body(&state, &caller, &head, request, ttl, &mut *body.lock().await, &mut first_key).await?;
+    let name = first_key.as_ref().map_or(name.as_slice(), Key::as_bytes);
+    Ok(respond(reply, &state, |written| with_generated_key(written, name)))
 }
 
 /// Names the key in the response to a write that was or may have been applied.

@@ -117,7 +117,7 @@ fn rule(name: &str, value: &HeaderValue, head: &Parts) -> Rule {
             Rule::Refuse("use ttl for the value, and Cache-Control for caches")
         }
         "idempotency-key" | "x-idempotency-key" => {
-            Rule::Refuse("Idempotency-Key applies to strong keys in /kv/<key>, /batch and /txn, and to commits")
+            Rule::Refuse("Idempotency-Key applies to writes in /kv, /batch and /txn, and to commits")
         }
         _ => Rule::Allow,
     }

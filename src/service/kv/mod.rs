@@ -43,7 +43,7 @@ pub use dunlin_core::listing::{ListDetail, ListItem, ListPage, ListedValues};
 pub use dunlin_core::replication::{KeyView, Sibling};
 pub use error::ServiceError;
 pub use history::{HistoryRequest, read_history};
-pub use idempotency::check_idempotent;
+pub use idempotency::{check_idempotent, claim_generated_key};
 pub use key_value::KeyValueService;
 pub(crate) use listing::listing_error;
 pub use listing::{Listing, Plan};

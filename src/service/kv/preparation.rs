@@ -83,7 +83,7 @@ impl<'a, 'c> Preparation<'a, 'c> {
         let (key, schema) = self.authorize(Role::Write, key)?;
         let mut idempotency = None;
         if let Some(idempotency_key) = self.idempotency_key {
-            check_idempotent(service, &key, &options)?;
+            check_idempotent(service, &key, &options, idempotency_key)?;
             idempotency = record_of(service, self.caller, idempotency_key, &[&key]);
         }
         if schema.is_counter && matches!(write, Write::Put(..) | Write::Patch(..)) {
@@ -222,9 +222,6 @@ impl<'a, 'c> Preparation<'a, 'c> {
     fn authorize_in_transaction(&self, role: Role, key: Key) -> Result<Key, ServiceError> {
         let (key, schema) = self.authorize(role, key)?;
         if schema.is_counter {
-            if self.idempotency_key.is_some() {
-                check_idempotent(self.service, &key, &RequestOptions::default())?;
-            }
             return Err(ServiceError::CounterInTransaction);
         }
         Ok(key)

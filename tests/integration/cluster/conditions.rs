@@ -81,11 +81,11 @@ fn new_cluster_needs_no_node_that_has_never_started() {
 }
 
 #[test]
-fn counter_takes_a_conditional_delete_but_no_idempotency_key() {
+fn counter_takes_a_conditional_delete_but_no_automatic_idempotency_key() {
     let (_cluster, node) = single_node(&[]);
     expect(200, node.wait_ready().send(set_namespace("likes/", &json!({"type": "counter"}))));
     let increment = || alone(&json!({"op": "increment", "key": "likes/1"}));
-    expect(400, node.send(increment().idempotency_key("a")));
+    expect(400, node.send(increment().idempotency_key("auto:a")));
     expect(200, node.send(increment()));
     let delete = || Request::delete(b"likes/1").header(IF_MATCH, "*");
     expect(204, node.send(delete()));

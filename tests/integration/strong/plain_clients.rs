@@ -50,3 +50,57 @@ fn json_values_need_no_quotes_and_keep_their_text() {
     let null = json!({"ops": [{"op": "put", "key": "s/a", "value": null}]});
     expect_problem(400, "request_malformed", node.send(post("/batch", &null)));
 }
+
+#[test]
+fn repeated_post_returns_the_first_key_at_any_node() {
+    let (_cluster, nodes) = start(&[]);
+    expect(200, set(&nodes[0], "s/", &json!({"consistency": "strong", "partition_segments": 1})));
+    for (prefix, id) in [("s/room/", "a"), ("eventual/", "b"), ("automatic/", "auto:c")] {
+        let request =
+            |prefix: &str, value| Request::post(prefix.as_bytes(), value).query("timeout", "30s").idempotency_key(id);
+        let keys = std::thread::scope(|scope| {
+            let posts = nodes.each_ref().map(|node| scope.spawn(|| expect(201, node.send(request(prefix, "{}")))));
+            posts.map(|post| post.join().unwrap().json().unwrap()["key"].as_str().unwrap().to_owned())
+        });
+        assert_eq!(vec![listed_keys(nodes[0].send(list(prefix))); 3].concat(), keys);
+        expect(204, nodes[1].send(delete(&keys[0])));
+        assert_eq!(expect(201, nodes[2].send(request(prefix, "{}"))).json().unwrap()["key"], keys[0]);
+        expect(404, nodes[0].send(get(&keys[0])));
+        for other in [request(prefix, "{ }"), request("other/", "{}")] {
+            expect_problem(422, "idempotency_key_reused", nodes[0].send(other));
+        }
+    }
+}
+
+#[test]
+fn repeated_write_of_a_counter_applies_once_among_plain_increments() {
+    let (_cluster, nodes) = start(&[]);
+    expect(200, set(&nodes[0], "c/", &json!({"type": "counter"})));
+    let operation = json!({"op": "increment", "key": "c/n"});
+    let increment = || post("/txn?timeout=30s", &json!({"then": [operation]}));
+    let sum = || value(nodes[1].send(get("c/n").query("r", "all")));
+    let repeat = |request: Request, status| nodes.each_ref().map(|node| expect(status, node.send(request.clone())));
+    std::thread::scope(|scope| {
+        for node in &nodes {
+            scope.spawn(|| {
+                for number in 0..10 {
+                    expect(200, node.send(increment().idempotency_key(&number.to_string())));
+                    expect(200, node.send(increment()));
+                }
+            });
+        }
+    });
+    assert_eq!(sum(), "40");
+    for response in repeat(post("/batch", &json!({"ops": [operation, operation]})).idempotency_key("batch"), 200) {
+        assert_eq!(response.json().unwrap()["results"][1]["value"], "42");
+    }
+    for (write, id, expected) in
+        [(put("c/n", "100").query("reset", "true"), "reset", "102"), (delete("c/n"), "delete", "2")]
+    {
+        expect(204, nodes[0].send(write.clone().idempotency_key(id)));
+        expect(200, nodes[1].send(increment()));
+        expect(200, nodes[2].send(increment().idempotency_key(&format!("after-{id}"))));
+        repeat(write.idempotency_key(id), 204);
+        assert_eq!(sum(), expected);
+    }
+}

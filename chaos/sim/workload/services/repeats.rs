@@ -82,7 +82,7 @@ impl Repeats {
         let mut id = [0xff; 32];
         id[..8].copy_from_slice(&self.id.to_le_bytes());
         let fingerprint = [request as u8; 32];
-        let key = IdempotencyKey { id, fingerprint, claim: has_claim.then_some(fingerprint) };
+        let key = IdempotencyKey { id, fingerprint, claim: has_claim.then_some(fingerprint), is_automatic: !has_claim };
         let (operation, record) = self.operation(node, request, key);
         let execute = |operation| node.execute_strong(StrongCommand::new(operation, timeout_ms));
         let write = async {

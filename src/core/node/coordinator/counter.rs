@@ -93,14 +93,8 @@ impl CounterWrite<'_> {
         by: i64,
         new_expiry: Option<WallTime>,
     ) -> Result<(Counter, i128), Failure> {
-        let before = state.value(self.cx.now.wall);
-        let expires_at = if before.is_some() { state.expires_at() } else { new_expiry };
-        let before = before.unwrap_or(0);
-        let sum = before.saturating_add(by.into());
-        // Concurrent increments can leave the range together, and clients must be able to bring the value back.
-        if i64::try_from(sum).is_err() && sum.unsigned_abs() >= before.unsigned_abs() {
-            return Err(self.not_incrementable());
-        }
+        let (sum, expires_at) =
+            state.after(by, new_expiry, self.cx.now.wall).ok_or_else(|| self.not_incrementable())?;
         // The hint table forgets a fallback's last version whenever it may be outdated.
         let lost_through = if self.role == CopyKind::Hint { 0 } else { self.replica.lost_through() };
         Ok((state.increment(Increment { dot: self.dot(), by, expires_at, lost_through }), sum))

@@ -55,11 +55,11 @@ pub(super) fn may_read(layouts: &LiveLayouts, caller: NodeId, key: &Key) -> bool
 }
 
 /// Returns whether the schema of its key allows `update`. The sender may have had an older layout.
-pub(super) fn may_update(layouts: &LiveLayouts, KeyUpdate { key, operation, .. }: &KeyUpdate) -> bool {
+pub(super) fn may_update(layouts: &LiveLayouts, KeyUpdate { key, operation, is_counted, .. }: &KeyUpdate) -> bool {
     let newest = layouts.newest();
     layouts.is_writable(key)
         && !newest.is_strong(key.as_bytes())
-        && (*operation == KeyOperation::Delete || !newest.counters.covers(key.as_bytes()))
+        && (*operation == KeyOperation::Delete || *is_counted == newest.counters.covers(key.as_bytes()))
 }
 
 /// Returns whether `key` is still strong, and still in its partition.

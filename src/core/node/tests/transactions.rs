@@ -751,7 +751,7 @@ fn idempotent_transaction_applies_once_until_its_record_expires() {
         let increment = |fingerprint: u8| {
             let operation = on_four_keys(&KeyOperation::Increment { by: 1, ttl_ms: None });
             let StrongOperation::Execute(mut transaction) = operation else { unreachable!() };
-            let key = IdempotencyKey { id: [0; 32], fingerprint: [fingerprint; 32], claim: None };
+            let key = IdempotencyKey { id: [0; 32], fingerprint: [fingerprint; 32], claim: None, is_automatic: false };
             transaction.idempotency =
                 Idempotency::of_keys(key, &Vec::from_iter(transaction.client_keys()), partitioning);
             StrongOperation::Execute(transaction)

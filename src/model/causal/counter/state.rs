@@ -137,6 +137,17 @@ impl Counter {
         self.normalize();
     }
 
+    /// Returns the value and the expiry time after adding `by`, or `None` if that overflows. `new_expiry` applies if the counter
+    /// has no value.
+    pub fn after(&self, by: i64, new_expiry: Option<WallTime>, now: WallTime) -> Option<(i128, Option<WallTime>)> {
+        let before = self.value(now);
+        let expires_at = if before.is_some() { self.expires_at() } else { new_expiry };
+        let before = before.unwrap_or(0);
+        let sum = before.saturating_add(by.into());
+        // Concurrent increments can leave the range together, and clients must be able to bring the value back.
+        (i64::try_from(sum).is_ok() || sum.unsigned_abs() < before.unsigned_abs()).then_some((sum, expires_at))
+    }
+
     /// Applies an increment, and returns a state that has only the changed subtotal.
     pub fn increment(&mut self, increment: Increment) -> Counter {
         let Increment { dot, by, expires_at, lost_through } = increment;

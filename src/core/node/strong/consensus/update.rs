@@ -6,10 +6,13 @@ use crate::node::coordinator::{
     HybridClock, check_siblings, condition_holds, conflicts_of, expiry_source, is_counter_newer, race_losers,
 };
 use crate::replication::{
-    Failure, KeyOperation, KeyUpdate, KeyView, Outcome, ReadResult, StrongOutcome, TransactionError, WriteResult,
+    Failure, KeyOperation, KeyUpdate, KeyView, NewExpiry, Outcome, ReadResult, StrongOutcome, TransactionError,
+    WriteResult,
 };
 use dunlin_model::base::{HybridTime, Key, KeyPrefix, WallTime};
-use dunlin_model::causal::{Actor, Content, Counter, Dot, DotSet, Filled, Version, WriteMode, has_value, is_deleted};
+use dunlin_model::causal::{
+    Actor, Content, Counter, Dot, DotSet, Filled, Increment, Version, WriteMode, has_value, is_deleted,
+};
 use dunlin_model::filter::PatchError;
 use dunlin_model::policy::{Conflicts, Namespace};
 use dunlin_model::register::{KeyChange, revision_dot};
@@ -70,6 +73,10 @@ impl<'a> Evaluation<'a> {
         }
         let earlier = self.visible.versions.iter().map(|version| version.content.written_at);
         let written_at = HybridClock::default().next(self.wall, earlier);
+        if self.update.is_counted {
+            let (result, change) = self.count(next_revision(key), written_at)?;
+            return Ok((executed(true, result), [(key.clone(), change)].into()));
+        }
         let Some(content) = self.content(&context, written_at)? else {
             return Ok((executed(true, read_outcome(Filled::default())), Changes::new()));
         };
@@ -128,6 +135,38 @@ impl<'a> Evaluation<'a> {
             });
         }
         Ok(view.values.into_iter().next().map(|newest| Version { dot: newest.dot, content: newest.content }))
+    }
+
+    /// Increments or resets a counter. The register sees all its earlier updates, so it can have a subtotal like a node
+    /// (own-subtotal rule).
+    fn count(&self, revision: u64, written_at: HybridTime) -> Result<(Outcome, KeyChange), TransactionError> {
+        let refusal = || TransactionError::NotIncrementable(KeyPrefix::new(self.update.key.as_bytes()));
+        let mut counter = Counter::of(&self.visible.versions).unwrap_or_default();
+        let dot = revision_dot(revision);
+        let mut sum = None;
+        match &self.update.operation {
+            &KeyOperation::Increment { by, ttl_ms } => {
+                let (after, expires_at) =
+                    counter.after(by, NewExpiry::Ttl(ttl_ms).time(self.wall, None), self.wall).ok_or_else(refusal)?;
+                counter.increment(Increment { dot, by, expires_at, lost_through: 0 });
+                sum = Some(after);
+            }
+            KeyOperation::Put(new) => {
+                let value = str::from_utf8(&new.value).ok().and_then(|text| text.parse().ok()).ok_or_else(refusal)?;
+                let actor = Actor::before_epoch(self.counter_epoch.ok_or_else(refusal)?);
+                counter.assign(Dot { actor, ..dot }, self.wall, value, new.expiry.time(self.wall, None));
+            }
+            _ => return Err(refusal()),
+        }
+        let change = KeyChange::new(revision, Some(Arc::new(counter.stored(written_at, self.wall))));
+        let mut state = Filled { versions: change.version().into_iter().collect(), context: self.superseded() };
+        state.context.insert(dot);
+        let written = WriteResult { expires_at: counter.expires_at(), ..self.write_result(state, written_at) };
+        let outcome = match sum {
+            Some(sum) => Outcome::Incremented { value: sum.into(), written: written.into() },
+            None => Outcome::Written(written),
+        };
+        Ok((outcome, change))
     }
 
     /// Returns the state that a deleted counter keeps, so that later increments do not bring back earlier ones.

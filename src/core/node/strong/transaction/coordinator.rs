@@ -428,7 +428,7 @@ fn check(request: &Request, transaction: &Transaction) -> Result<(), Failure> {
     {
         return Err(TransactionError::TooManyBytes.into());
     }
-    keys.into_iter().try_for_each(|key| request.check_key(key))?;
+    keys.into_iter().filter(|key| !key.is_strong_record()).try_for_each(|key| request.check_key(key))?;
     if transaction.keys_needing_space().any(|key| view.lacks_space(request.partition_of(key))) {
         return Err(Failure::DiskFull);
     }

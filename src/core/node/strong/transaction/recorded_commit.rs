@@ -25,7 +25,8 @@ const MAX_FENCED_AGE_MS: u64 = IDEMPOTENCY_RECORD_TTL_MS - 60_000;
 /// that its commit has failed.
 pub(super) fn record_of(request: &Request, id: TransactionId, user: &str) -> Idempotency {
     let id: [u8; 32] = blake3::hash(id.to_string().as_bytes()).into();
-    let key = IdempotencyKey { id, fingerprint: blake3::hash(user.as_bytes()).into(), claim: None };
+    let key =
+        IdempotencyKey { id, fingerprint: blake3::hash(user.as_bytes()).into(), claim: None, is_automatic: false };
     let partitioning = request.io().view().layout().partitioning;
     Idempotency::new(key, partitioning, partitioning.partition_of_hash(xxh3_64(&id)))
 }

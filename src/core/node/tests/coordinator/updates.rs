@@ -199,7 +199,7 @@ fn increments_count_once_for_each_idempotency_key() {
     scene.run(NodeId(1), put("k", "10"));
     let requests = [(1, 1), (2, 1), (3, 2), (1, 2)].map(|(node, id)| {
         let increment = Command { operation: Operation::Increment { by: 1, ttl_ms: None }, ..get("k") };
-        let key = IdempotencyKey { id: [id; 32], fingerprint: [0; 32], claim: None };
+        let key = IdempotencyKey { id: [id; 32], fingerprint: [0; 32], claim: None, is_automatic: false };
         let idempotency = Idempotency::of_keys(key, &[&increment.key], partitioning);
         scene.command(NodeId(node), KeyRequest { idempotency, ..increment.into() })
     });

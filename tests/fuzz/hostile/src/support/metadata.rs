@@ -27,7 +27,7 @@ pub fn metadata_messages() -> Vec<Message> {
     let request = |request| Message::Strong(StrongMessage::Request(1, request));
     let response = |result| Message::Strong(StrongMessage::Response(1, StrongResponse::Proposed(Ok(result))));
     let mut transaction = Transaction { then: vec![(strong_key().0, KeyOperation::Delete)], ..Transaction::default() };
-    let idempotency_key = IdempotencyKey { id: [1; 32], fingerprint: [2; 32], claim: None };
+    let idempotency_key = IdempotencyKey { id: [1; 32], fingerprint: [2; 32], claim: None, is_automatic: false };
     transaction.idempotency = Idempotency::of_keys(idempotency_key, &[&strong_key().0], layout.partitioning);
     vec![
         Message::Policy(PolicyMessage::Replicate { id: 1, entries: second.changes_since(&first) }),
@@ -58,7 +58,7 @@ pub fn update_messages() -> Vec<Message> {
     let several = SchemaChange::begin_several(&layout, (KeyPrefix::new("a/"), schema), further, "{}".into()).unwrap();
     let mut update = KeyUpdate::new(key.clone(), KeyOperation::Touch(Some(5)), Condition::Exists, &Options::default());
     update.seen = Some(dots());
-    let idempotency_key = IdempotencyKey { id: [1; 32], fingerprint: [2; 32], claim: None };
+    let idempotency_key = IdempotencyKey { id: [1; 32], fingerprint: [2; 32], claim: None, is_automatic: false };
     update.idempotency = Idempotency::of_keys(idempotency_key, &[&key], layout.partitioning);
     let mut register = Register::clone(&vote().accepted.unwrap());
     register.pending.values_mut().for_each(|write| write.context = dots());
