@@ -4,7 +4,7 @@ use super::peer::Peer;
 use super::protocol::path::percent_decoded;
 use super::protocol::response::Response;
 use dunlin_host::settings::Durability;
-use dunlin_model::base::shortened_key;
+use dunlin_model::base::{Key, shortened_key};
 use dunlin_service::auth::{BearerToken, Caller};
 use hyper::{Method, StatusCode};
 use serde_json::Value;
@@ -115,6 +115,12 @@ impl AuditLog {
             _ => path.to_string(),
         };
         shown.chars().take(MAX_PATH_CHARACTERS).collect()
+    }
+
+    /// Returns the key without secrets, or `None` in in-memory mode.
+    pub(super) fn loggable_key(&self, key: &Key) -> Option<String> {
+        (self.durability != Durability::Memory)
+            .then(|| shortened_key(key.as_bytes()).chars().take(MAX_PATH_CHARACTERS).collect())
     }
 
     fn within_rate_limit(&self, second: u64) -> bool {

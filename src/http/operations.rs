@@ -1,10 +1,14 @@
 //! The operations inside a batch or a transaction, for the request log and the counts by caller.
 
 use dunlin_api::{BatchResult, Role};
+use dunlin_model::base::Key;
 use dunlin_service::auth::Caller;
 use dunlin_service::kv::{KeyValueService, Operation, Write};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+
+/// Maximum number of keys in a line of the log.
+const MAX_KEYS: usize = 8;
 
 /// A response extension. It is not sent to the client.
 #[derive(Debug, Clone, Default)]
@@ -13,6 +17,8 @@ pub(crate) struct Operations {
     counts: BTreeMap<&'static str, u64>,
     /// The number of errors by status and code.
     errors: BTreeMap<(u16, Cow<'static, str>), u64>,
+    /// The first keys.
+    keys: Vec<Key>,
 }
 
 impl Operations {
@@ -26,9 +32,20 @@ impl Operations {
             };
             if caller.authorize_key(role, key).is_ok() {
                 *summary.counts.entry(name).or_default() += 1;
+                summary.add_key(key);
             }
         }
         summary
+    }
+
+    pub(crate) fn add_key(&mut self, key: &Key) {
+        if self.keys.len() < MAX_KEYS && !self.keys.contains(key) {
+            self.keys.push(key.clone());
+        }
+    }
+
+    pub(crate) fn keys(&self) -> &[Key] {
+        &self.keys
     }
 
     /// Adds the operations to the counts of `caller`.

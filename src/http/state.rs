@@ -21,6 +21,7 @@ use hyper::HeaderMap;
 use hyper::body::Incoming;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use thread_local::ThreadLocal;
 use tokio::sync::Notify;
 
@@ -48,6 +49,8 @@ pub struct HttpState {
     pub allowed_hosts: Vec<HostPattern>,
     /// The origins whose web pages may use the API. Initially none.
     pub allowed_origins: Vec<AllowedOrigin>,
+    /// A request is logged as slow if its response starts this late. Initially none is.
+    pub slow_request: Duration,
     /// Bounds the memory for the values of the batches in progress. One permit is one byte.
     pub(super) batch_values: FairSemaphore,
     pub(super) audit: AuditLog,
@@ -67,6 +70,7 @@ impl HttpState {
         HttpState {
             allowed_hosts: ["localhost", name.as_str()].iter().filter_map(|host| host.parse().ok()).collect(),
             allowed_origins: Vec::new(),
+            slow_request: Duration::MAX,
             watches: Watches::new(&service),
             large: LargeValues::new(&service),
             name,

@@ -556,6 +556,7 @@ fn http_state(
     });
     let mut state = HttpState::new(settings.node.name.clone(), cluster, service, limits);
     state.set_durability(settings.storage.durability);
+    state.slow_request = settings.log.slow_request;
     tokio::spawn(state.large.collect(settings.storage.chunk_grace));
     tokio::spawn(state.large.discard_abandoned(Arc::clone(&drivers.usage)));
     let advertised = settings.node.advertise_address.as_ref().and_then(|address| address.host().parse().ok());

@@ -295,6 +295,9 @@ settings! {
         /// The log format: human-readable text, or one JSON object per line.
         format: LogFormat = "text", Bounds::NONE;
         "Use json for log collectors."
+        /// A request is logged as slow if its response has not started after this long.
+        slow_request: Duration = "500ms", Bounds::between(1, 3_600_000);
+        "Lower it to find the requests that miss a latency goal."
     }
 }
 

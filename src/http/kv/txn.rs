@@ -13,6 +13,7 @@ use crate::protocol::path;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::routing::ApiRequest;
+use axum::Extension;
 use axum::response::IntoResponse;
 use dunlin_api::{BatchOperation, BatchResult, Code, MAX_BATCH_OPERATIONS, Txn, TxnComparison, TxnResults};
 use dunlin_core::replication::Comparison;
@@ -52,8 +53,12 @@ pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
     let comparisons = comparisons(txn.comparisons).await?;
     let (then_keys, then) = branch("then", txn.then)?;
     let (else_keys, otherwise) = branch("else", txn.otherwise)?;
-    let then_summary = Operations::new(&request.caller, &then);
-    let else_summary = Operations::new(&request.caller, &otherwise);
+    let mut then_summary = Operations::new(&request.caller, &then);
+    let mut else_summary = Operations::new(&request.caller, &otherwise);
+    for (key, _) in &comparisons {
+        then_summary.add_key(key);
+        else_summary.add_key(key);
+    }
     let transaction = Operation::Transaction(
         TransactionRequest { comparisons, then, otherwise, options, charging: Charging::Charged }.into(),
     );
@@ -73,7 +78,7 @@ pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
             response.extensions_mut().insert(summary);
             response
         }
-        Err(error) => Problem::from(error).into_response(),
+        Err(error) => (Extension(then_summary), Problem::from(error)).into_response(),
     };
     explain::set(&mut response, reply.explanation, service);
     Ok(response)

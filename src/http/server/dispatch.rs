@@ -57,7 +57,7 @@ pub(super) async fn respond(state: &Arc<HttpState>, request: Request<Incoming>, 
     }
     audit(state, peer, &head, endpoint, &response);
     let took = started.elapsed();
-    logged.finish(endpoint, Some(&response), took);
+    logged.finish(endpoint, Some(&mut response), took);
     watch::keep_reconnecting(&head, &mut response);
     state.templates().set_identity(&mut response);
     // A chunked request may also have had a Content-Length, which hyper drops but a proxy may have used. Closing the

@@ -4,6 +4,7 @@ mod backup;
 mod clients;
 mod counters;
 mod dead_ends;
+mod diagnosis;
 mod faults;
 mod fields;
 mod fixture;
