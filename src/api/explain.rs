@@ -18,7 +18,7 @@ pub struct ExplainHeader {
 pub struct Call {
     /// Name of the called node.
     pub node: String,
-    /// `state`, `copy`, `hint`, `propose`, `prepare`, `accept` or `forward`.
+    /// `state`, `copy`, `hint`, `list`, `propose`, `prepare`, `accept` or `forward`.
     pub kind: &'static str,
     /// Microseconds from the start of the request to the call.
     pub sent_us: u64,

@@ -38,7 +38,7 @@ pub struct Explanation {
 
 impl Explanation {
     /// Maximum number of calls to peers. The explanation is returned in an HTTP header, which must stay short.
-    pub(crate) const MAX_CALLS: usize = 24;
+    pub const MAX_CALLS: usize = 24;
 }
 
 /// One request to one replica, and its result.
@@ -85,6 +85,8 @@ pub enum CallKind {
     Accept,
     /// Coordinate a transaction, or one of its operations.
     Forward,
+    /// List a page of keys. Such a call is never reported to another node.
+    List,
 }
 
 impl From<&Step> for CallKind {

@@ -4,7 +4,7 @@ use super::conditions::invalid_at;
 use super::key_response::{KeyResponse, Payload};
 use super::parameters::BATCH;
 use super::query::{self, KeyQuery};
-use super::{headers, read};
+use super::{explain, headers, read};
 use crate::idempotency;
 use crate::limits::MAX_BATCH_BYTES;
 use crate::operations::Operations;
@@ -21,7 +21,7 @@ use dunlin_model::filter::{Patch, PatchFormat, Pointer, quote_operands};
 use dunlin_runtime::fairness::{FairSemaphore, Permit};
 use dunlin_service::kv::{
     self as kv, GetRequest, KeyValueService, Operation, Preconditions, Reply, RequestOptions, ServiceError,
-    StoredHeaders, Ttl, ValueAttributes, Write, WriteRequest, check_idempotent,
+    StoredHeaders, Trace, Ttl, ValueAttributes, Write, WriteRequest, check_idempotent,
 };
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
@@ -84,13 +84,7 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
     let options =
         headers::in_transaction(KeyQuery::parse(&BATCH, request.head.uri.query())?.options, &request.head.headers)?;
     let received = request.read_body(MAX_BATCH_BYTES).await?;
-    let batch: Batch = parse_body(&received.value).map_err(|error| malformed(&error.to_string()))?;
-    let max = MAX_BATCH_OPERATIONS;
-    if batch.ops.len() > max {
-        return Err(
-            Problem::new(Code::RequestMalformed, format!("a batch may have at most {max} operations")).limit(max)
-        );
-    }
+    let batch = parse_batch(&received.value)?;
     let mut operations = Vec::new();
     let mut slots = Vec::new();
     for (index, operation) in batch.ops.into_iter().enumerate() {
@@ -110,7 +104,9 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
     summary.count_for(&request.caller, service);
     let mut budget = ValueBudget { shared: &request.state.batch_values, used_bytes: 0, permits: Vec::new() };
     let mut executed = Vec::from_iter(operations.iter().map(|_| BatchResult::default()));
-    let on_reply = |index: usize, reply| {
+    let trace = Trace::new(options.explain);
+    let on_reply = |index: usize, mut reply: Reply<kv::Response<'_>>| {
+        trace.add(reply.explanation.take());
         if let Some(result) = executed.get_mut(index) {
             *result = result_of(reply, service, &mut budget);
         }
@@ -138,8 +134,20 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
     });
     let mut response = response::json(StatusCode::OK, &BatchResults { results: results.collect() });
     response::set_untrusted(&mut response);
+    explain::set(&mut response, trace.explanation(service.core()), service);
     response.extensions_mut().insert(summary);
     Ok(response)
+}
+
+fn parse_batch(body: &[u8]) -> Result<Batch, Problem> {
+    let batch: Batch = parse_body(body).map_err(|error| malformed(&error.to_string()))?;
+    let max = MAX_BATCH_OPERATIONS;
+    if batch.ops.len() > max {
+        return Err(
+            Problem::new(Code::RequestMalformed, format!("a batch may have at most {max} operations")).limit(max)
+        );
+    }
+    Ok(batch)
 }
 
 fn metric_label(operation: &Operation) -> &'static str {

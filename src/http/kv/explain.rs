@@ -23,6 +23,7 @@ fn describe(call: &ReplicaCall, status: &ClusterStatus) -> Call {
         CallKind::Prepare => ("prepare", None),
         CallKind::Accept => ("accept", None),
         CallKind::Forward => ("forward", None),
+        CallKind::List => ("list", None),
         CallKind::Hint(targets) => ("hint", Some(targets.iter().map(|target| status.name_of(*target)).collect())),
     };
     let (result, versions) = match &call.result {

@@ -1,10 +1,10 @@
 //! `GET /kv` and `POST /query`: one page of keys as JSON, or a stream of all keys as NDJSON.
 
 use super::conditions::invalid_at;
-use super::headers;
 use super::list_query::{ListQuery, encode_cursor};
 use super::parameters::QUERY;
 use super::query::KeyQuery;
+use super::{explain, headers};
 use crate::protocol::accept::{Accept, NDJSON};
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
@@ -12,6 +12,7 @@ use crate::protocol::values::item_of;
 use crate::routing::ApiRequest;
 use crate::state::HttpState;
 use axum::body::Body;
+use axum::response::IntoResponse;
 use bytes::Bytes;
 use dunlin_api::header::NEXT;
 use dunlin_api::{Code, Count, Folder, Page, Query, text_or_base64};
@@ -72,13 +73,21 @@ pub(super) async fn query_keys(request: ApiRequest) -> Result<Response, Problem>
     respond(request.clone(), query).await
 }
 
-async fn respond(request: ApiRequest, query: ListQuery) -> Result<Response, Problem> {
-    let ApiRequest { state, caller, head, .. } = request;
+async fn respond(request: ApiRequest, mut query: ListQuery) -> Result<Response, Problem> {
+    let service = &request.state.service;
+    query.request.options = headers::in_transaction(query.request.options, &request.head.headers)?;
+    let listing = service.list(&request.caller, &query.request)?;
+    let trace = listing.trace();
+    let mut response = first_page(&request, query, listing).await.into_response();
+    explain::set(&mut response, trace.explanation(service.core()), service);
+    Ok(response)
+}
+
+async fn first_page(request: &ApiRequest, query: ListQuery, mut listing: Listing) -> Result<Response, Problem> {
+    let ApiRequest { state, head, .. } = request;
     let accept = Accept::parse(&head.headers);
     let is_ndjson = accept.prefers(NDJSON, "application/json") || !accept.allows("application/json");
-    let ListQuery { mut request, limit, is_count, allows_skipped, field_paths } = query;
-    request.options = headers::in_transaction(request.options, &head.headers)?;
-    let mut listing = state.service.list(&caller, &request)?;
+    let ListQuery { request, limit, is_count, allows_skipped, field_paths } = query;
     let is_query = request.filter.is_some() || head.method == Method::POST;
     let plan = is_query.then(|| listing.plan().name());
     let cursor = |next: Option<&[u8]>| next.map(|next| encode_cursor(next, &request));
@@ -106,10 +115,10 @@ async fn respond(request: ApiRequest, query: ListQuery) -> Result<Response, Prob
         let first = listing.next_page(limit.unwrap_or(CHUNK_ITEMS)).await.and_then(checked).map_err(problem)?;
         let next = cursor(first.next.as_deref());
         if next.is_some() && limit.is_none() && head.method != Method::HEAD {
-            let chunks = chunks(Arc::clone(&state), listing, first, request.direction, checked);
+            let chunks = chunks(Arc::clone(state), listing, first, request.direction, checked);
             response::with_body(StatusCode::OK, NDJSON, Body::from_stream(chunks))
         } else {
-            let mut response = response::with_body(StatusCode::OK, NDJSON, lines(first, request.direction, &state));
+            let mut response = response::with_body(StatusCode::OK, NDJSON, lines(first, request.direction, state));
             if let Some(next) = next {
                 response::set(&mut response, NEXT, next);
             }
@@ -118,7 +127,7 @@ async fn respond(request: ApiRequest, query: ListQuery) -> Result<Response, Prob
     } else {
         let page = listing.next_page(limit.unwrap_or(DEFAULT_LIMIT)).await.and_then(checked).map_err(problem)?;
         let mut page =
-            Page { next: cursor(page.next.as_deref()), plan: plan.map(Into::into), ..json_page(page, &state) };
+            Page { next: cursor(page.next.as_deref()), plan: plan.map(Into::into), ..json_page(page, state) };
         if !request.delimiter.is_empty() {
             page.prefixes.get_or_insert_default();
         }

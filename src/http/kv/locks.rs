@@ -1,6 +1,7 @@
 //! `/locks`: acquire, renew and release.
 
 use super::batch::decode;
+use super::explain;
 use super::parameters::{ACQUIRE_LOCK, LOCK};
 use super::query::{KeyQuery, duration_ms, lifetime_ms};
 use crate::protocol::endpoint::Endpoint;
@@ -8,9 +9,10 @@ use crate::protocol::path;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::routing::ApiRequest;
+use axum::response::IntoResponse;
 use dunlin_api::{AcquireLock, BareUnit, Code, LockLease, LockReleased, ReleaseLock, RenewLock, TimeToLive};
 use dunlin_core::locks::{AfterWait, Grant, Lock, LockError};
-use dunlin_service::kv::{MAX_TTL_MS, ServiceError};
+use dunlin_service::kv::{MAX_TTL_MS, ServiceError, Trace};
 use dunlin_service::locks::CallerKeys;
 use dunlin_service::watch::MAX_WAIT_MS;
 use hyper::StatusCode;
@@ -38,9 +40,9 @@ pub(super) async fn acquire_lock(request: ApiRequest) -> Result<Response, Proble
     let ttl_ms = ttl.map_or(Ok(DEFAULT_TTL_MS), |ttl| lifetime_ms(ttl, MAX_TTL_MS))?;
     let wait = wait_time(wait)?;
     let after_wait = if keep_place { AfterWait::KeepPlace } else { AfterWait::Leave };
-    let lock = lock(&request, &ACQUIRE_LOCK, key, key_b64, holder)?;
+    let (lock, trace) = lock(&request, &ACQUIRE_LOCK, key, key_b64, holder)?;
     let lease = Box::pin(lock.acquire(ttl_ms, wait, after_wait, request.state.interrupted())).await;
-    Ok(granted(lease.map_err(problem)?))
+    Ok(explained(lease.map(granted).map_err(problem), &trace, &request))
 }
 
 /// Renew a lock
@@ -53,8 +55,9 @@ pub(super) async fn acquire_lock(request: ApiRequest) -> Result<Response, Proble
 )]
 pub(super) async fn renew_lock(request: ApiRequest) -> Result<Response, Problem> {
     let RenewLock { key, key_b64, holder, ttl } = read_json(&request).await?;
-    let lease = lock(&request, &LOCK, key, key_b64, holder)?.renew(lifetime_ms(ttl, MAX_TTL_MS)?).await;
-    Ok(granted(lease.map_err(problem)?))
+    let (lock, trace) = lock(&request, &LOCK, key, key_b64, holder)?;
+    let lease = lock.renew(lifetime_ms(ttl, MAX_TTL_MS)?).await;
+    Ok(explained(lease.map(granted).map_err(problem), &trace, &request))
 }
 
 /// Release a lock
@@ -67,8 +70,15 @@ pub(super) async fn renew_lock(request: ApiRequest) -> Result<Response, Problem>
 )]
 pub(super) async fn release_lock(request: ApiRequest) -> Result<Response, Problem> {
     let ReleaseLock { key, key_b64, holder } = read_json(&request).await?;
-    let released = lock(&request, &LOCK, key, key_b64, holder)?.release().await?;
-    Ok(response::json(StatusCode::OK, &LockReleased { released }))
+    let (lock, trace) = lock(&request, &LOCK, key, key_b64, holder)?;
+    let result = lock.release().await.map(|released| response::json(StatusCode::OK, &LockReleased { released }));
+    Ok(explained(result.map_err(Problem::from), &trace, &request))
+}
+
+fn explained(result: Result<Response, Problem>, trace: &Trace, request: &ApiRequest) -> Response {
+    let mut response = result.into_response();
+    explain::set(&mut response, trace.explanation(request.state.service.core()), &request.state.service);
+    response
 }
 
 async fn read_json<T: DeserializeOwned>(request: &ApiRequest) -> Result<T, Problem> {
@@ -81,13 +91,14 @@ fn lock<'a>(
     key: Option<String>,
     key_b64: Option<String>,
     holder: String,
-) -> Result<Lock<CallerKeys<'a>>, Problem> {
+) -> Result<(Lock<CallerKeys<'a>>, Trace), Problem> {
     let options = KeyQuery::parse(endpoint, request.head.uri.query())?.options;
     let key = path::parse_key(decode("key", key, key_b64).map_err(|error| malformed(&error))?)?;
     if !(1..=MAX_HOLDER_BYTES).contains(&holder.len()) {
         return Err(Problem::invalid_parameter("holder", "is empty or too long", &["1..128 bytes"]));
     }
-    Ok(CallerKeys::lock(&request.state.service, &request.caller, options, key, holder.into())?)
+    let trace = Trace::new(options.explain);
+    Ok((CallerKeys::lock(&request.state.service, &request.caller, options, key, holder.into(), trace.clone())?, trace))
 }
 
 fn wait_time(wait: Option<TimeToLive>) -> Result<Duration, Problem> {

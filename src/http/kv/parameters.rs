@@ -98,17 +98,34 @@ pub(super) const POST: Endpoint = per_key(
 pub(super) const LIST: Endpoint = per_key(
     "list",
     Role::Read,
-    &[PREFIX, START, END, REVERSE, DELIMITER, COUNT, LIMIT, CURSOR, VALUES, VALUE, R, SLOPPY, TIMEOUT, TRANSACTION],
+    &[
+        PREFIX,
+        START,
+        END,
+        REVERSE,
+        DELIMITER,
+        COUNT,
+        LIMIT,
+        CURSOR,
+        VALUES,
+        VALUE,
+        R,
+        SLOPPY,
+        TIMEOUT,
+        EXPLAIN,
+        TRANSACTION,
+    ],
 );
-pub(super) const QUERY: Endpoint = per_key("query", Role::Read, &[R, SLOPPY, TIMEOUT, TRANSACTION]);
-pub(super) const BATCH: Endpoint = per_key("batch", Role::Read, &[R, W, SLOPPY, TIMEOUT, TRANSACTION, IDEMPOTENCY_KEY]);
+pub(super) const QUERY: Endpoint = per_key("query", Role::Read, &[R, SLOPPY, TIMEOUT, EXPLAIN, TRANSACTION]);
+pub(super) const BATCH: Endpoint =
+    per_key("batch", Role::Read, &[R, W, SLOPPY, TIMEOUT, EXPLAIN, TRANSACTION, IDEMPOTENCY_KEY]);
 pub(super) const TXN: Endpoint = per_key("txn", Role::Read, &[R, W, SLOPPY, TIMEOUT, EXPLAIN, IDEMPOTENCY_KEY]);
 pub(super) const TRANSACTION_STEP: Endpoint = per_key("transaction", Role::Read, &[TIMEOUT, EXPLAIN]);
 pub(super) const COMMIT: Endpoint = per_key("transaction", Role::Read, &[TIMEOUT, EXPLAIN, IDEMPOTENCY_KEY]);
 pub(super) const TRANSACTIONS: Endpoint = per_key("transaction", Role::Read, &[TIMEOUT]);
 /// It has the label of long polls, so that waiting does not count as latency.
-pub(super) const ACQUIRE_LOCK: Endpoint = per_key("watch", Role::Write, &[TIMEOUT]);
-pub(super) const LOCK: Endpoint = per_key("lock", Role::Write, &[TIMEOUT]);
+pub(super) const ACQUIRE_LOCK: Endpoint = per_key("watch", Role::Write, &[TIMEOUT, EXPLAIN]);
+pub(super) const LOCK: Endpoint = per_key("lock", Role::Write, &[TIMEOUT, EXPLAIN]);
 pub(crate) const UPLOADS: Endpoint = per_key("upload", Role::Write, &[TIMEOUT]);
 pub(crate) const BEGIN_UPLOAD: Endpoint = per_key("upload", Role::Write, &[TIMEOUT, EXPORTED_METADATA]);
 pub(crate) const COMPLETE_UPLOAD: Endpoint = per_key(

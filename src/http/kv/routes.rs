@@ -96,7 +96,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(LIST, routes!(list::list_keys))
             .errors(&[QUORUM_ERRORS, &[Code::ParameterInvalid, Code::NotAcceptable, Code::TransactionNotFound]])
             .also_returns(NDJSON)
-            .headers(&[NEXT]),
+            .headers(&[NEXT, EXPLAIN]),
         Route::new(QUERY, routes!(list::query_keys))
             .errors(&[
                 BODY_ERRORS,
@@ -104,7 +104,7 @@ pub(crate) fn routes() -> Vec<Route> {
                 &[Code::ParameterInvalid, Code::NotAcceptable, Code::TransactionNotFound, Code::ValuesSkipped],
             ])
             .also_returns(NDJSON)
-            .headers(&[NEXT]),
+            .headers(&[NEXT, EXPLAIN]),
         Route::new(POST, routes!(value::post_value))
             .errors(&[
                 &[Code::KeyTooLong, Code::IdempotencyKeyReused],
@@ -116,7 +116,8 @@ pub(crate) fn routes() -> Vec<Route> {
             ])
             .headers(POST_HEADERS),
         Route::new(BATCH, routes!(batch::run_batch))
-            .errors(&[BODY_ERRORS, &[Code::ParameterInvalid, Code::TransactionNotFound, Code::IdempotencyKeyReused]]),
+            .errors(&[BODY_ERRORS, &[Code::ParameterInvalid, Code::TransactionNotFound, Code::IdempotencyKeyReused]])
+            .headers(&[EXPLAIN]),
     ]
 }
 
@@ -147,10 +148,12 @@ pub(crate) fn lock_routes() -> Vec<Route> {
     let common = [KEY_ERRORS, BODY_ERRORS, QUORUM_ERRORS, &[Code::NotStrong]].concat();
     vec![
         Route::new(ACQUIRE_LOCK, routes!(locks::acquire_lock))
-            .errors(&[&common, &[Code::LockHeld, Code::WrongType, Code::DiskFull, Code::QuotaExceeded]]),
+            .errors(&[&common, &[Code::LockHeld, Code::WrongType, Code::DiskFull, Code::QuotaExceeded]])
+            .headers(&[EXPLAIN]),
         Route::new(LOCK, routes!(locks::renew_lock))
-            .errors(&[&common, &[Code::LockLost, Code::Locked, Code::DiskFull]]),
-        Route::new(LOCK, routes!(locks::release_lock)).errors(&[&common, &[Code::Locked]]),
+            .errors(&[&common, &[Code::LockLost, Code::Locked, Code::DiskFull]])
+            .headers(&[EXPLAIN]),
+        Route::new(LOCK, routes!(locks::release_lock)).errors(&[&common, &[Code::Locked]]).headers(&[EXPLAIN]),
     ]
 }
 
@@ -257,7 +260,7 @@ const CONDITION: ResponseHeader = header(
 );
 const EXPLAIN: ResponseHeader = header(
     "Dunlin-Explain",
-    &[200, 201, 204, 206, 304, 400, 404, 406, 409, 412, 416, 422, 500, 503, 504, 507],
+    &[200, 201, 204, 206, 304, 400, 404, 406, 409, 412, 416, 422, 423, 500, 503, 504, 507],
     "With `explain=1`: the calls to replicas with their timings and results, as JSON",
 );
 const LOCATION: ResponseHeader = header(

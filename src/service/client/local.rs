@@ -2,9 +2,10 @@
 
 use super::pacing::ChunkPacing;
 use super::shared_reads::{SharedReads, SharedScans};
+use super::trace::Trace;
 use dunlin_core::client::NodeClient;
 use dunlin_core::control::View;
-use dunlin_core::replication::{ClientRequest, KeyRequest, Operation, Outcome};
+use dunlin_core::replication::{ClientRequest, Explain, KeyRequest, Operation, Outcome};
 use dunlin_model::base::Now;
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::handle::CoreHandle;
@@ -18,6 +19,7 @@ pub struct LocalClient {
     /// Replaces the timeout of each request that transfers no chunk.
     timeout_ms: Option<u64>,
     shared_reads: Option<Arc<SharedReads>>,
+    trace: Trace,
 }
 
 #[derive(Debug)]
@@ -31,11 +33,20 @@ struct LocalNode {
 impl LocalClient {
     pub(crate) fn new(core: CoreHandle, clock: ClusterClock) -> LocalClient {
         let node = LocalNode { core, clock, pacing: ChunkPacing::default(), scans: SharedScans::default() };
-        LocalClient { node: Arc::new(node), timeout_ms: None, shared_reads: None }
+        LocalClient { node: Arc::new(node), timeout_ms: None, shared_reads: None, trace: Trace::default() }
     }
 
     pub(crate) fn with_timeout(&self, timeout_ms: Option<u64>) -> LocalClient {
         LocalClient { timeout_ms, ..self.clone() }
+    }
+
+    /// Returns a client that adds its calls to `trace`.
+    pub(crate) fn with_trace(&self, trace: Trace) -> LocalClient {
+        LocalClient { trace, ..self.clone() }
+    }
+
+    pub(crate) fn trace(&self) -> &Trace {
+        &self.trace
     }
 
     /// Returns a client whose clones share their reads of the same key.
@@ -73,15 +84,33 @@ impl LocalClient {
 
 impl NodeClient for LocalClient {
     async fn submit(&self, request: ClientRequest) -> Outcome {
-        match request {
-            ClientRequest::Command(command) => self.execute_command(command).await,
+        let explain = self.trace.explain();
+        let outcome = match request {
+            ClientRequest::Command(mut command) => {
+                if explain == Explain::Yes {
+                    command.options.explain = explain;
+                }
+                self.execute_command(command).await
+            }
             ClientRequest::List(mut command) => {
+                command.options.explain = explain;
                 command.options.timeout_ms = self.timeout_ms.unwrap_or(command.options.timeout_ms);
                 self.core().list(command).await
             }
+            // A shared scan would give its trace to other clients.
+            ClientRequest::Strong(mut command) if explain == Explain::Yes => {
+                command.explain = explain;
+                self.core().execute_strong(command).await
+            }
             ClientRequest::Strong(command) => self.node.scans.execute(self.core(), command).await,
             ClientRequest::Changes(command) => self.core().changes(command).await,
+        };
+        if explain == Explain::No {
+            return outcome;
         }
+        let (outcome, explanation) = outcome.split_explanation();
+        self.trace.add(explanation);
+        outcome
     }
 
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send {

@@ -3,5 +3,7 @@
 mod local;
 mod pacing;
 mod shared_reads;
+mod trace;
 
 pub use local::LocalClient;
+pub use trace::Trace;

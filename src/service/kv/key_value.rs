@@ -12,7 +12,7 @@ use super::request::{GetRequest, ListRequest, Operation, RequestOptions};
 use super::response::{ReadResponse, ReadStatus, Reply, Response};
 use super::uuids::UuidGenerator;
 use crate::auth::{AuthError, Authenticator, Caller, Delegation, TokenSecrets, Visitor};
-use crate::client::LocalClient;
+use crate::client::{LocalClient, Trace};
 use crate::usage::{Quotas, UsageScope};
 use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
@@ -266,7 +266,8 @@ impl KeyValueService {
             None => ListingMode::of_quorum(request.options.r),
         };
         let pager = Pager::new(query, request.detail, mode, options);
-        Listing::new(pager, options.timeout_ms, ListingNode::new(&self.config, &self.client, &self.listing_permits))
+        let client = self.client.with_trace(Trace::new(request.options.explain));
+        Listing::new(pager, options.timeout_ms, ListingNode::new(&self.config, &client, &self.listing_permits))
     }
 
     pub(super) fn has_history(&self, key: &Key) -> bool {

@@ -4,7 +4,7 @@ use super::config::ServiceConfig;
 use super::error::{ServiceError, failed};
 use super::uuids::{UuidGenerator, latest_predecessor, successor};
 use crate::auth::{Authenticator, TokenSecrets};
-use crate::client::LocalClient;
+use crate::client::{LocalClient, Trace};
 use bytes::Bytes;
 use dunlin_api::{prefix_argument, shell_word};
 use dunlin_core::client::NodeClient;
@@ -130,6 +130,11 @@ impl Listing {
     /// Returns the plan for the listing's filter and order under the current namespaces.
     pub fn plan(&self) -> Plan {
         self.node.plan(self.pager.query())
+    }
+
+    /// Returns the trace of the listing's calls.
+    pub fn trace(&self) -> Trace {
+        self.node.client.trace().clone()
     }
 
     /// Returns up to `limit` more items, as [`Pager::next_page`] does. Also fails if the node is busy with other listings

@@ -32,6 +32,7 @@ mod spans;
 mod transactions;
 mod uuids;
 
+pub use crate::client::Trace;
 pub use attributes::{
     AttributeError, DEFAULT_CONTENT_TYPE, HeaderError, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, MAX_METADATA_FIELDS,
     MAX_STORED_HEADER_BYTES, MAX_TTL_MS, StoredHeaders, Ttl, ValueAttributes, stored_header, stored_headers,

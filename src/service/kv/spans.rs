@@ -80,6 +80,7 @@ mod exporter {
                 CallKind::Prepare => "replica prepare",
                 CallKind::Accept => "replica accept",
                 CallKind::Forward => "forward",
+                CallKind::List => "replica list",
             };
             let span = tracer.span_builder(name).with_kind(SpanKind::Client).with_attributes(attributes);
             let mut span = span.with_start_time(at(call.sent_us)).start(&tracer);

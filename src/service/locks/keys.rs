@@ -1,6 +1,7 @@
 //! Passes the operations of a lock through the key-value service, which authorizes, charges, records and counts them.
 
 use crate::auth::Caller;
+use crate::client::Trace;
 use crate::kv::{
     self, Charging, GetRequest, KeyAccess, KeyValueService, Operation, Preconditions, Purpose, ReadResponse,
     RequestOptions, ServiceError, TransactionRequest, ValueAttributes, WriteRequest,
@@ -25,17 +26,19 @@ pub struct CallerKeys<'a> {
     caller: &'a Caller,
     options: RequestOptions,
     queue: Key,
+    trace: Trace,
 }
 
 impl<'a> CallerKeys<'a> {
-    /// Begins a request for a lock. Requires a strong key, and the `write` role for it and for its queue. Only the option
-    /// `timeout_ms` applies.
+    /// Begins a request for a lock. Requires a strong key, and the `write` role for it and for its queue. Only the options
+    /// `timeout_ms` and `explain` apply. The calls are added to `trace`.
     pub fn lock(
         service: &'a KeyValueService,
         caller: &'a Caller,
         options: RequestOptions,
         key: Key,
         holder: Bytes,
+        trace: Trace,
     ) -> Result<Lock<Self>, ServiceError> {
         KeyAccess::new(service, caller).authorize_key(Role::Write, &key)?;
         if service.is_eventual(&key) {
@@ -46,7 +49,7 @@ impl<'a> CallerKeys<'a> {
             Key::new(queue_key(key.as_bytes())).map_err(|_| ServiceError::UnexpectedOutcome { in_doubt: false })?;
         caller.authorize_key(Role::Write, &queue)?;
         let options = RequestOptions { purpose: Purpose::Lock, ..options };
-        Ok(Lock::new(CallerKeys { service, caller, options, queue: queue.clone() }, key, queue, holder))
+        Ok(Lock::new(CallerKeys { service, caller, options, queue: queue.clone(), trace }, key, queue, holder))
     }
 
     fn get(&self, key: &Key) -> GetRequest {
@@ -80,6 +83,7 @@ impl<'a> CallerKeys<'a> {
             charging,
         }));
         let reply = Box::pin(self.service.execute_one(self.caller, transaction, None)).await;
+        self.trace.add(reply.explanation);
         let (succeeded, mut results) = reply.result?.into_executed();
         let read = results.pop().ok_or(ServiceError::UnexpectedOutcome { in_doubt: true })??.into_read()?;
         Ok((succeeded, stored(&read)))
@@ -115,7 +119,9 @@ impl LockKeys for CallerKeys<'_> {
     async fn read(&self, key: &Key) -> Result<Option<Stored>, ServiceError> {
         // A wait can outlast the caller's access.
         let caller = self.service.authenticator().resolve(self.caller.credential(), self.service.now());
-        Ok(stored(&Box::pin(self.service.get(&caller, self.get(key))).await.result?))
+        let reply = Box::pin(self.service.get(&caller, self.get(key))).await;
+        self.trace.add(reply.explanation);
+        Ok(stored(&reply.result?))
     }
 
     async fn write_if(

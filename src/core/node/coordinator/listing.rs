@@ -1,13 +1,14 @@
 //! Key listings. The coordinator requests the next keys from R complete replicas of every partition and merges the
 //! pages. See docs/internals/listing.md.
 
+use super::listing_trace::ListingTrace;
 use crate::control::ReadQuorum;
 use crate::control::View;
 use crate::node::context::{Awaited, Context, Effect, NodeLimit, Permit};
 use crate::node::local::ReadablePartitions;
 use crate::replication::{
-    Assignment, Failure, ListCommand, ListMessage, ListingTally, MAX_PAGE_KEYS, Message, Options, Outcome, ReadRepair,
-    Sloppiness, Uncovered,
+    Assignment, CallResult, Failure, ListCommand, ListMessage, ListingTally, MAX_PAGE_KEYS, Message, Options, Outcome,
+    ReadRepair, Sloppiness, Uncovered,
 };
 use dunlin_model::base::{NodeId, Nodes, Now, Random, Time};
 use dunlin_model::register::state_of;
@@ -58,6 +59,7 @@ struct Listing {
     hedge_delay: Duration,
     tally: ListingTally,
     own_page: OwnPage,
+    trace: ListingTrace,
     _permit: Permit,
 }
 
@@ -141,6 +143,10 @@ impl ListingContext<'_> {
 
     fn send(&mut self, to: NodeId, message: ListMessage) {
         self.effects.push(Effect::Send { to: Nodes::from_slice(&[to]), message: Message::List(message) });
+    }
+
+    fn respond(&mut self, request: u64, outcome: Outcome, trace: ListingTrace) {
+        self.effects.push(Effect::Respond { request, outcome: trace.finish(outcome, self.view.me, self.now.time) });
     }
 
     fn fail(&mut self, request: u64, failure: Failure) {
@@ -292,6 +298,7 @@ impl Listings {
             hedge_delay: timeout / HEDGE_DIVISOR,
             tally,
             own_page: OwnPage::NotRequested,
+            trace: ListingTrace::new(options.explain, cx.now.time),
             _permit: permit,
         };
         let id = self.next_id();
@@ -330,6 +337,7 @@ impl Listings {
                     && let Some(listing) = self.open.get_mut(&sent.listing)
                 {
                     let id = sent.listing;
+                    listing.trace.on_response(request, CallResult::Same, cx.now.time);
                     listing.on_unchanged(sent);
                     self.advance(cx, id);
                 }
@@ -357,8 +365,8 @@ impl Listings {
             self.timers.pop_first();
             match timer {
                 ListingTimer::Deadline(id) => {
-                    if let Some(Listing { request, tally, .. }) = self.close(id) {
-                        cx.fail(request, tally.timeout());
+                    if let Some(Listing { request, tally, trace, .. }) = self.close(id) {
+                        cx.respond(request, Outcome::Failed(tally.timeout()), trace);
                     }
                 }
                 ListingTimer::Hedge(request) => self.hedge(cx, request),
@@ -371,10 +379,10 @@ impl Listings {
     fn advance(&mut self, cx: &mut ListingContext<'_>, id: u64) {
         let Some(listing) = self.open.get(&id) else { return };
         if listing.tally.is_complete() {
-            if let Some(Listing { request, query, tally, .. }) = self.close(id) {
+            if let Some(Listing { request, query, tally, trace, .. }) = self.close(id) {
                 let mut page = tally.merged(&query);
                 prepare_copies(cx, &mut page.copies);
-                cx.effects.push(Effect::Respond { request, outcome: Outcome::Listed(Box::new(page)) });
+                cx.respond(request, Outcome::Listed(Box::new(page)), trace);
             }
             return;
         }
@@ -382,8 +390,9 @@ impl Listings {
         match listing.tally.missing(|node| *ranks.entry(node).or_insert_with(|| cx.rank(node))) {
             Ok(missing) => self.send_requests(cx, id, &missing),
             Err(Uncovered { required, reachable }) => {
-                cx.fail(listing.request, Failure::TooFewReplicas { required, reachable });
-                self.close(id);
+                if let Some(Listing { request, trace, .. }) = self.close(id) {
+                    cx.respond(request, Outcome::Failed(Failure::TooFewReplicas { required, reachable }), trace);
+                }
             }
         }
     }
@@ -399,6 +408,7 @@ impl Listings {
             let request = self.last_id;
             let partitions = assignment.partitions.clone();
             listing.tally.mark_requested(node, &partitions);
+            listing.trace.on_request(request, node, cx.now.time);
             let mut check_at = hedge_at;
             if node != cx.view.me {
                 check_at = hedge_at.min(cx.with_shard(|shard| shard.first_probe_at(&[node])));
@@ -452,6 +462,8 @@ impl Listings {
     ) {
         let Some(PageRequest { listing: id, node, partitions, .. }) = self.remove_request(request) else { return };
         let Some(listing) = self.open.get_mut(&id) else { return };
+        let result = if page.is_some() { CallResult::Done } else { CallResult::Refused };
+        listing.trace.on_response(request, result, cx.now.time);
         listing.resolve_own_page(request, page.as_ref().filter(|_| refused.is_empty()));
         match page {
             Some(mut page) => {

@@ -8,6 +8,7 @@ mod counter;
 mod forward;
 mod hybrid_clock;
 mod listing;
+mod listing_trace;
 mod quorum;
 mod read;
 mod read_repair;
