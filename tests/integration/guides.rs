@@ -32,6 +32,9 @@ dunlin post a/c/ two --json | grep -o '"key":"a/c/'    # prints "key":"a/c/
 dunlin list a/ --delimiter / --json --reverse    # prints {"prefix":"a/c/"}, {"prefix":"a/b/"}
 dunlin list a/ --count --json --values           # prints {"count":2}
 dunlin list a/ --limit 0
+for value in 22 4444 1 333; do dunlin put sizes/$value $value; done
+dunlin list sizes/ --largest 2 | cut -f 2        # prints 4, 3
+dunlin list sizes/ --largest 1 | cut -f 1        # prints sizes/4444
 dunlin export a/ --end a/c | grep -c key         # prints 1
 printf '%s\n' 'begin strong/' 'post strong/a/ x' 'list --delimiter /' 'find x --count' commit |
   dunlin shell | tail -n 3                       # prints strong/a/, 1, committed

@@ -13,6 +13,8 @@ use dunlin_api::{Folder, text_or_base64};
 use dunlin_client::{Listed, Query, skipped_warning};
 use dunlin_model::base::PrefixMap;
 use serde_json::{Value, json};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 /// List keys in byte order, one per line
@@ -39,6 +41,9 @@ pub(crate) struct ListArgs {
     /// End each key with a NUL byte and do not escape it, for `xargs -0`. Fails at a key that contains a NUL byte
     #[arg(short = 'z', long, conflicts_with_all = ["values", "json", "count"])]
     pub(super) null: bool,
+    /// Print only the N keys with the largest values, largest first, each with a tab and its size in bytes
+    #[arg(long, value_name = "N", conflicts_with_all = ["values", "null", "count", "reverse", "limit", "delimiter"])]
+    largest: Option<usize>,
 }
 
 /// Export keys and their values as JSON lines, for `dunlin import`
@@ -74,7 +79,44 @@ pub(super) async fn list(args: &ListArgs, output: Output<'_>) -> io::Result<Exit
         query = query.with_values();
     }
     let parameters = Vec::from_iter(args.r.as_deref().map(|r| ("r", r)));
-    print_listing(&args.cluster, query, &args.result, &parameters, format, output).await
+    match args.largest {
+        Some(count) => print_largest(args, count, query, &parameters, output).await,
+        None => print_listing(&args.cluster, query, &args.result, &parameters, format, output).await,
+    }
+}
+
+/// Prints the `count` keys whose newest values are the largest.
+async fn print_largest(
+    args: &ListArgs,
+    count: usize,
+    query: Query,
+    parameters: &[(&str, &str)],
+    mut output: Output<'_>,
+) -> io::Result<Exit> {
+    let session = match args.cluster.session() {
+        Ok(session) => session,
+        Err(error) => return failed(&mut output, error),
+    };
+    let mut pages = Pages::of_query(&session, query, parameters);
+    let mut largest = BTreeMap::new();
+    loop {
+        let items = match pages.next_page(usize::MAX).await {
+            Ok(Some(page)) => page.items,
+            Ok(None) => break,
+            Err(error) => return failed(&mut output, error),
+        };
+        largest.extend(
+            items.into_iter().filter_map(|Listed { key, item }| Some(((Reverse(item.as_ref()?.size), key), item))),
+        );
+        while largest.len() > count {
+            largest.pop_last();
+        }
+    }
+    for ((Reverse(size), key), item) in largest {
+        let line = if args.json { json!(item).to_string() } else { format!("{}\t{size}", escape::field(&key)) };
+        writeln!(output.stdout, "{line}")?;
+    }
+    Ok(Exit::Done)
 }
 
 /// Prints the keys and folders of all pages, or their number.
