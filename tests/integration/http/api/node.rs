@@ -38,6 +38,22 @@ fn refusal_during_a_blocked_change_names_the_node_and_the_remedy() {
 }
 
 #[test]
+fn unknown_outcome_is_retryable_only_with_an_idempotency_key() {
+    with_api(async |api| {
+        let batch =
+            Request::raw(Method::POST, "/batch").json(&json!({"ops": [{"op": "put", "key": "k", "value": ""}]}));
+        for (request, problem_at) in [(Request::put(b"k", "v"), ""), (batch, "/results/0/problem")] {
+            for (request, expected) in [(request.clone(), false), (request.idempotency_key("auto:1"), true)] {
+                api.force(Outcome::Failed(Failure::OutcomeUnknown { required: 2, acks: 1, coordinator: None }));
+                let body = api.send(request).await.json().unwrap();
+                let problem = body.pointer(problem_at).unwrap();
+                assert_eq!((&problem["status"], &problem["retryable"]), (&json!(504), &json!(expected)));
+            }
+        }
+    });
+}
+
+#[test]
 fn failure_reports_whether_the_write_is_in_doubt() {
     with_api(async |api| {
         for (failure, status, code, in_doubt) in [
