@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use utoipa::openapi::schema::AnyOfBuilder;
-use utoipa::openapi::{ArrayBuilder, ObjectBuilder, RefOr, Schema, Type};
+use utoipa::openapi::{ArrayBuilder, KnownFormat, ObjectBuilder, RefOr, Schema, SchemaFormat, Type};
 use utoipa::{PartialSchema, ToSchema};
 
 /// The consistency model of a key.
@@ -550,7 +550,9 @@ fn namespace_schema() -> ObjectBuilder {
 }
 
 fn field(kind: Type, description: &str) -> ObjectBuilder {
-    ObjectBuilder::new().schema_type(kind).description(Some(description))
+    // Generated clients would otherwise use 32 bits, which hold neither 2 GiB nor a month.
+    let format = (kind == Type::Integer).then_some(SchemaFormat::KnownFormat(KnownFormat::Int64));
+    ObjectBuilder::new().schema_type(kind).format(format).description(Some(description))
 }
 
 /// The keys that may have changed since an earlier response.

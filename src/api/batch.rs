@@ -28,7 +28,6 @@ pub struct Batch {
 #[serde(tag = "op", rename_all = "lowercase", deny_unknown_fields)]
 pub enum BatchOperation {
     /// Reads a key.
-    #[schema(title = "Get")]
     Get {
         /// The key, if it is UTF-8.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -38,7 +37,6 @@ pub enum BatchOperation {
         key_b64: Option<String>,
     },
     /// Writes a value.
-    #[schema(title = "Put")]
     Put {
         /// The key, if it is UTF-8.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -81,7 +79,6 @@ pub enum BatchOperation {
     },
     /// Adds to the decimal signed 64-bit value of a key, or to a field of its JSON value, and returns the sum as `value`. An
     /// absent key or field counts as 0.
-    #[schema(title = "Increment")]
     Increment {
         /// The key, if it is UTF-8.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -103,7 +100,6 @@ pub enum BatchOperation {
         ttl: Option<TimeToLive>,
     },
     /// Changes only the expiry of a strong key, which keeps its revision.
-    #[schema(title = "Touch")]
     Touch {
         /// The key, if it is UTF-8.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -115,7 +111,6 @@ pub enum BatchOperation {
         ttl: TimeToLive,
     },
     /// Changes a JSON value, and returns the new `value`.
-    #[schema(title = "Patch")]
     Patch {
         /// The key, if it is UTF-8.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -147,7 +142,6 @@ pub enum BatchOperation {
         if_none_match: Option<String>,
     },
     /// Deletes a key.
-    #[schema(title = "Delete")]
     Delete {
         /// The key, if it is UTF-8.
         #[serde(skip_serializing_if = "Option::is_none")]

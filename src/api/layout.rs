@@ -1,6 +1,6 @@
 //! Requests and responses of `/admin/layout`.
 
-use dunlin_model::ring::{Layout, LayoutRecord, StagedChanges, TransferMode};
+use dunlin_model::ring::{Layout, StagedChanges, TransferMode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -81,8 +81,8 @@ pub struct ShardRequest {
 /// This node's view of the layouts.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct LayoutReport {
-    /// The newest layout.
-    #[schema(value_type = LayoutRecord)]
+    /// The newest layout, in an internal format.
+    #[schema(value_type = Object)]
     pub layout: Layout,
     /// The layout versions that receive writes.
     pub live: Vec<u64>,

@@ -198,6 +198,7 @@ pub struct ProblemDetails {
 #[serde(untagged)]
 pub enum Limit {
     /// A count, or a size in bytes.
+    #[schema(value_type = u64)]
     Number(usize),
     /// A duration with a unit.
     Duration(String),

@@ -25,8 +25,8 @@ type AllUntyped = {
 
 /** The parts that can be any JSON or any bytes. */
 type FreeForm =
-  | `${"put_value" | "post_value" | "put_part"}.body`
-  | `${"get_value" | "patch_value"}.data`
+  | `get_layout.data.layout.${string}`
+  | `${string}.data.staged.changes.${string}`
   | "patch_value.body"
   | `${"run_batch.body.ops" | `run_txn.body.${"if" | "then" | "else"}`}.value`
   | `${"export_credentials.data" | "import_credentials.body" | "complete_restore.body"}.${string}.${string}`

@@ -194,7 +194,7 @@ export interface components {
       | "values_skipped"
       | "key_is_lock"
       | "internal_error";
-    Limit: number | string;
+    Limit: number | bigint | string;
   };
   responses: never;
   parameters: never;

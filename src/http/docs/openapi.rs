@@ -1,15 +1,21 @@
 //! Assembles the OpenAPI 3.1 document.
 //!
 //! utoipa derives the operations and schemas. This module adds the parts that routes share: parameters, error responses,
-//! response headers, links and the HEAD variant of each GET.
+//! response headers and links. The document keeps to the constructs that client generators support, which
+//! `tests/black_box.sh languages` checks.
 
-use crate::protocol::endpoint::{ACCESS_TOKEN, Example, Kind, Location, Parameter};
+use crate::protocol::endpoint::{ACCESS_TOKEN, Example, Kind, Location, Parameter, READ_QUORUM};
 use crate::routing::{ResponseHeader, Route};
 use dunlin_api::{Code, DeletedKey, ProblemDetails, Siblings};
 use dunlin_model::base::limits::MAX_KEY_BYTES;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use utoipa::OpenApi;
+
+/// The routes with these prefixes serve browsers, and are not part of the document.
+const PAGES: [&str; 3] = ["/ui", "/docs", "/redoc"];
+
+const OCTET_STREAM: &str = "application/octet-stream";
 
 /// The errors that every route can return.
 const COMMON_ERRORS: &[Code] = &[
@@ -41,7 +47,8 @@ const COMMON_HEADERS: &[ResponseHeader] = &[
     info(
         title = "Dunlin",
         description = "A leaderless, Dynamo-style key-value store. Any node accepts any request. \
-                       The first user or token turns authentication on."
+                       The first user or token turns authentication on, and a client certificate can replace either. \
+                       Every GET also serves HEAD."
     ),
     servers((url = "/")),
     components(schemas(DeletedKey, ProblemDetails, Siblings)),
@@ -57,9 +64,27 @@ const COMMON_HEADERS: &[ResponseHeader] = &[
         (name = "backup", description = "Follow the changes of keys for a continuous backup"),
         (name = "docs", description = "API documentation"),
     ),
-    security((), ("token" = []), ("password" = []), ("certificate" = []), ("scoped_token" = []))
+    security((), ("token" = []), ("password" = []), ("scoped_token" = []))
 )]
 struct Base;
+
+/// The components that several operations refer to.
+#[derive(Default)]
+struct Shared {
+    responses: Map<String, Value>,
+    headers: Map<String, Value>,
+}
+
+/// Returns a reference to `value` among the `components` of this `kind`. A new one gets the `name`, with a number if necessary.
+fn share(components: &mut Map<String, Value>, kind: &str, name: &str, value: Value) -> Value {
+    let mut unique = name.to_owned();
+    let mut number = 1;
+    while *components.entry(&unique).or_insert_with(|| value.clone()) != value {
+        number += 1;
+        unique = format!("{name}-{number}");
+    }
+    json!({"$ref": format!("#/components/{kind}/{unique}")})
+}
 
 /// Returns the OpenAPI document for `routes`.
 pub(crate) fn document(routes: &[Route]) -> Value {
@@ -68,20 +93,23 @@ pub(crate) fn document(routes: &[Route]) -> Value {
     components.schemas.extend(routes.iter().flat_map(|route| route.schemas.clone()));
     let mut document = json!(base);
     let mut paths = Map::new();
-    for route in routes {
-        for method in route.methods() {
-            let item = paths.entry(&route.path).or_insert_with(|| json!({}));
-            set(item, &method.to_lowercase(), operation(route, method, routes));
-        }
+    let mut shared = Shared::default();
+    for route in routes.iter().filter(|route| !PAGES.iter().any(|page| route.path.starts_with(page))) {
+        let item = paths.entry(&route.path).or_insert_with(|| json!({}));
+        set(item, &route.method.to_lowercase(), operation(route, routes, &mut shared));
     }
     set(&mut document, "paths", paths.into());
     if let Some(components) = document.get_mut("components") {
+        if let Some(Value::Object(schemas)) = components.get_mut("schemas") {
+            simplify(schemas);
+        }
         tighten(components);
+        set(components, "responses", shared.responses.into());
+        set(components, "headers", shared.headers.into());
         let schemes = json!({
             "token": {"type": "http", "scheme": "bearer", "description": "A token from `dunlin token create`, or a scoped token"},
             "scoped_token": {"type": "apiKey", "in": "query", "name": ACCESS_TOKEN, "description": "A scoped token"},
             "password": {"type": "http", "scheme": "basic", "description": "A user from `dunlin user add`"},
-            "certificate": {"type": "mutualTLS", "description": "A client certificate signed by `tls.http_client_ca`"},
         });
         set(components, "securitySchemes", schemes);
     }
@@ -89,36 +117,45 @@ pub(crate) fn document(routes: &[Route]) -> Value {
     if let Some(holder) = document.pointer_mut("/components/schemas/LockHolder") {
         set(holder, "additionalProperties", json!(true));
     }
-    let batch_operations =
-        document.pointer_mut("/components/schemas/BatchOperation/oneOf").and_then(Value::as_array_mut);
-    batch_operations.into_iter().flatten().for_each(require_one_encoding);
     document
 }
 
-fn operation(route: &Route, method: &str, routes: &[Route]) -> Value {
+fn operation(route: &Route, routes: &[Route], shared: &mut Shared) -> Value {
     let mut operation = json!(route.operation);
     let role = format!("Required role: `{}`.", route.endpoint.role.name());
-    let description = route.operation.description.iter().fold(role, |role, text| format!("{text}\n\n{role}"));
+    let mut description = route.operation.description.iter().fold(role, |role, text| format!("{text}\n\n{role}"));
     let mut parameters = operation.get("parameters").and_then(Value::as_array).cloned().unwrap_or_default();
-    parameters.extend(route.endpoint.parameters.iter().map(parameter));
+    for each in route.endpoint.parameters {
+        // A generated client would send the wildcard itself.
+        if each.name.ends_with('*') {
+            description += &format!("\n\nHeaders `{}`: {}", each.name, each.description);
+        } else {
+            parameters.push(parameter(each));
+        }
+    }
+    if let Some(Value::Object(content)) = operation.pointer_mut("/requestBody/content") {
+        if content.remove("*/*").is_some() {
+            content.insert(OCTET_STREAM.into(), json!({"schema": binary(), "example": "hello"}));
+        }
+        content.values_mut().filter_map(|body| body.get_mut("schema")).for_each(remove_null);
+    }
     if route.operation.tags.is_none() {
         // Only `routes!` adds the tag, and the operations that bypass the router are all key-value operations.
         set(&mut operation, "tags", json!(["kv"]));
     }
     set(&mut operation, "description", description.into());
-    set(&mut operation, "operationId", operation_id(route, method).into());
     set(&mut operation, "parameters", parameters.into());
-    set(&mut operation, "responses", responses(route, method, routes).into());
+    set(&mut operation, "responses", responses(route, routes, shared).into());
     operation
 }
 
-fn operation_id(route: &Route, method: &str) -> String {
-    let handler = route.operation.operation_id.as_deref().unwrap_or_default();
-    if method == "HEAD" { format!("{handler}_head") } else { handler.to_owned() }
+fn binary() -> Value {
+    json!({"type": "string", "format": "binary"})
 }
 
 fn parameter(parameter: &Parameter) -> Value {
     let Parameter { name, location, kind, example, description } = *parameter;
+    let name = if name == "r" { READ_QUORUM } else { name };
     let mut schema = match kind {
         Kind::Key => json!({"type": "string", "minLength": 1, "maxLength": MAX_KEY_BYTES}),
         Kind::Quorum => json!({"type": "string", "pattern": "^([1-9]|1[0-6]|one|quorum|local_quorum|all)$"}),
@@ -127,17 +164,18 @@ fn parameter(parameter: &Parameter) -> Value {
         Kind::Ttl => json!({"type": "string", "pattern": "^([0-9]+|([0-9]+([.][0-9]+)? ?[a-z]+ ?)+|none|keep)$"}),
         Kind::Integer(min, max) => json!({"type": "integer", "minimum": min, "maximum": max}),
         Kind::OneOf(values) => json!({"type": "string", "enum": values}),
-        Kind::RepeatedText(max) => {
-            json!({"oneOf": [{"type": "string"}, {"type": "array", "items": {"type": "string"}, "maxItems": max}]})
-        }
+        Kind::RepeatedText(max) => json!({"type": "array", "items": {"type": "string"}, "maxItems": max}),
         Kind::Text => json!({"type": "string"}),
     };
     let required = matches!(location, Location::Path | Location::RequiredQuery);
     let mut described =
         json!({"name": name, "in": location_name(location), "required": required, "description": description});
     if let Example::Value(text) = example {
-        let is_string = !matches!(kind, Kind::Boolean | Kind::Integer(..));
-        let value = if is_string { json!(text) } else { serde_json::from_str(text).unwrap_or_default() };
+        let value = match kind {
+            Kind::Boolean | Kind::Integer(..) => serde_json::from_str(text).unwrap_or_default(),
+            Kind::RepeatedText(_) => json!([text]),
+            _ => json!(text),
+        };
         // Swagger UI prefills its form from `example` but not from the schema's `examples`. Optional parameters must stay
         // empty there, because some of them exclude each other.
         if required { set(&mut described, "example", value) } else { set(&mut schema, "examples", json!([value])) }
@@ -154,10 +192,10 @@ fn location_name(location: Location) -> &'static str {
     }
 }
 
-fn responses(route: &Route, method: &str, routes: &[Route]) -> Map<String, Value> {
+fn responses(route: &Route, routes: &[Route], shared: &mut Shared) -> Map<String, Value> {
     let mut responses = json!(route.operation.responses).as_object().cloned().unwrap_or_default();
     let mut codes: BTreeSet<&Code> = route.errors.iter().chain(COMMON_ERRORS).collect();
-    if !matches!(method, "GET" | "HEAD") {
+    if route.method != "GET" {
         codes.extend(CONTENT_ERRORS);
     }
     if !route.negotiated_types().is_empty() {
@@ -174,27 +212,34 @@ fn responses(route: &Route, method: &str, routes: &[Route]) -> Map<String, Value
     }
     for (status, response) in &mut responses {
         let status = status.parse().unwrap_or_default();
-        for (media_type, content) in response.get_mut("content").and_then(Value::as_object_mut).into_iter().flatten() {
-            // Only a stored value can have any type.
-            if content.get("schema").is_none() && media_type != "*/*" {
+        if response.pointer("/content/*~1*").is_some() {
+            // Generators build `Accept` from all types, and some decode only the second one.
+            set(response, "content", json!({"*/*": {"schema": binary()}, OCTET_STREAM: {"schema": binary()}}));
+        }
+        for (_, content) in response.get_mut("content").and_then(Value::as_object_mut).into_iter().flatten() {
+            if content.get("schema").is_none() {
                 set(content, "schema", json!({"type": "string"}));
             }
         }
-        set(response, "headers", headers(route, status).into());
-        if method == "HEAD" {
-            set(response, "content", json!({}));
-        } else if let Some(links) = Some(links(route, status, routes)).filter(|links| !links.is_empty()) {
+        set(response, "headers", headers(route, status, shared).into());
+        if let Some(links) = Some(links(route, status, routes)).filter(|links| !links.is_empty()) {
             set(response, "links", links.into());
+        } else if status >= 400 {
+            *response = share(&mut shared.responses, "responses", &format!("Error{status}"), response.take());
         }
     }
     responses
 }
 
-fn headers(route: &Route, status: u16) -> Map<String, Value> {
+fn headers(route: &Route, status: u16, shared: &mut Shared) -> Map<String, Value> {
     let all = route.headers.iter().chain(COMMON_HEADERS);
     all.filter(|header| header.statuses.is_empty() || header.statuses.contains(&status))
         .map(|header| {
-            (header.name.to_owned(), json!({"description": header.description, "schema": {"type": "string"}}))
+            let described = json!({"description": header.description, "schema": {"type": "string"}});
+            (
+                header.name.to_owned(),
+                share(&mut shared.headers, "headers", header.name.trim_end_matches("-*"), described),
+            )
         })
         .collect()
 }
@@ -214,13 +259,39 @@ fn links(source: &Route, status: u16, routes: &[Route]) -> Map<String, Value> {
             if source.path.ends_with("{key}") && target.path.ends_with("{key}") {
                 set(&mut parameters, "path.key", json!("$request.path.key"));
             }
-            for id in target.methods().map(|method| operation_id(target, method)) {
-                let link = json!({"operationId": id, "parameters": parameters, "description": description});
-                links.insert(format!("{id}.{name}"), link);
-            }
+            let id = target.operation.operation_id.as_deref().unwrap_or_default();
+            links.insert(
+                format!("{id}.{name}"),
+                json!({"operationId": id, "parameters": parameters, "description": description}),
+            );
         }
     }
     links
+}
+
+/// Merges the parts of each flattened struct, and gives each variant of a tagged enum a schema of its own.
+fn simplify(schemas: &mut Map<String, Value>) {
+    let original = json!({"components": {"schemas": schemas}});
+    let mut variants = Map::new();
+    for (name, schema) in schemas.iter_mut() {
+        if let Some([part, own]) = schema.get_mut("allOf").and_then(Value::as_array_mut).map(Vec::as_mut_slice)
+            && let Some(path) = part.get("$ref").and_then(Value::as_str).and_then(|path| path.strip_prefix('#'))
+            && let Some(Value::Object(further)) = original.pointer(&format!("{path}/properties"))
+            && let Some(Value::Object(properties)) = own.get_mut("properties")
+        {
+            properties.extend(further.clone());
+            *schema = own.take();
+        }
+        for variant in schema.get_mut("oneOf").and_then(Value::as_array_mut).into_iter().flatten() {
+            let properties = variant.get("properties").and_then(Value::as_object).into_iter().flat_map(Map::values);
+            let tag = properties.filter_map(|property| property.pointer("/enum/0")?.as_str()).next();
+            if let Some((first, rest)) = tag.and_then(|tag| tag.split_at_checked(1)) {
+                let name = format!("{name}{}{rest}", first.to_uppercase());
+                *variant = share(&mut variants, "schemas", &name, variant.take());
+            }
+        }
+    }
+    schemas.extend(variants);
 }
 
 /// Applies the API's JSON conventions to every object schema under `value`: there are no undeclared fields, an optional field
@@ -239,6 +310,10 @@ fn tighten(value: &mut Value) {
         for (name, property) in properties {
             if !required.iter().any(|required| required == name) {
                 remove_null(property);
+                // A generated Java client would otherwise send an empty list, which means something else.
+                if property.get("type").is_some_and(|kind| kind == "array") {
+                    set(property, "x-nullable", json!(true));
+                }
             }
             if name.ends_with("_b64") {
                 set(property, "contentEncoding", json!("base64"));
@@ -265,15 +340,6 @@ fn remove_null(schema: &mut Value) {
     if let Some(variant) = variants.into_iter().find(|variant| variant.get("$ref").is_some()).cloned() {
         *schema = variant;
     }
-}
-
-/// Requires exactly one of the fields `x` and `x_b64`, for each such pair in an object schema.
-fn require_one_encoding(schema: &mut Value) {
-    let names = schema.get("properties").and_then(Value::as_object).into_iter().flat_map(Map::keys);
-    let pairs = names
-        .filter_map(|name| Some(json!({"oneOf": [{"required": [name.strip_suffix("_b64")?]}, {"required": [name]}]})));
-    let pairs = pairs.collect();
-    set(schema, "allOf", pairs);
 }
 
 fn set(object: &mut Value, name: &str, value: Value) {

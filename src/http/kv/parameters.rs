@@ -138,7 +138,7 @@ const R: Parameter = query(
     "r",
     Kind::Quorum,
     Value("one"),
-    "Read quorum. A write without a context first reads from as many replicas, and from at least a majority \
+    "Read quorum, or `r` for short. A write without a context first reads from as many replicas, and from at least a majority \
      unless this is 1 or `local_quorum`.",
 );
 const W: Parameter = query("w", Kind::Quorum, Value("all"), "Write quorum: the number of durable copies to wait for");

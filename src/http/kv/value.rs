@@ -19,7 +19,7 @@ use axum::response::IntoResponse;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use dunlin_api::header::{CONSISTENCY, IDEMPOTENCY_KEY, TYPE};
-use dunlin_api::{Code, Consistency, GeneratedKey, Role, Siblings, Timestamp, text_or_base64};
+use dunlin_api::{Code, Consistency, GeneratedKey, Role, Timestamp, text_or_base64};
 use dunlin_core::replication::IdempotencyKey;
 use dunlin_model::base::{Key, WallTime};
 use dunlin_model::filter::Patch;
@@ -84,11 +84,10 @@ pub(crate) async fn handle_key(
 /// Read a key
 ///
 /// If the key has several concurrent values (siblings) that all come from plain writes, the newest is returned by
-/// default. Other siblings are a 409 that lists them. To get a 200 instead, use `resolve=newest` or one of the other
-/// content types.
+/// default. Other siblings are a 409 that lists them. To get a 200 instead, use `resolve=newest`, or accept
+/// `application/vnd.dunlin.siblings+json` for the schema `Siblings`, or `multipart/mixed`.
 #[utoipa::path(get, path = "/kv/{key}", impl_for = GetValue, responses(
-    (status = 200, description = "The value with its stored content type, or all values in the format that `Accept` names",
-        content(("*/*"), (Siblings = "application/vnd.dunlin.siblings+json"), ("multipart/mixed"))),
+    (status = 200, description = "The value with its stored content type, or all values in the format that `Accept` names", content(("*/*"))),
     (status = 206, description = "The bytes of the value that `Range` names", content(("*/*"))),
     (status = 304, description = "`If-None-Match` matches the current ETag, also after `wait`, or the value is that of `If-Modified-Since`"),
 ))]

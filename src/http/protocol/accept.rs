@@ -32,8 +32,11 @@ pub(crate) struct Accept {
 impl Accept {
     /// Parses the header. If it is absent or has no valid range, every type is acceptable.
     pub(crate) fn parse(headers: &HeaderMap) -> Accept {
-        // Fast path: curl and most libraries send `*/*`, which is equivalent to no header.
-        if !headers.has(ACCEPT) || headers.get_all(ACCEPT).iter().all(|line| line == "*/*") {
+        // Fast path: curl and most libraries send `*/*`, which is equivalent to no header. Generated Java clients name only
+        // the type of errors, unless the response is JSON.
+        if !headers.has(ACCEPT)
+            || headers.get_all(ACCEPT).iter().all(|line| line == "*/*" || line == "application/problem+json")
+        {
             return Accept::default();
         }
         let values = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());

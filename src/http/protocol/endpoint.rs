@@ -10,6 +10,9 @@ use hyper::http::request::Parts;
 /// The query parameter that carries a scoped token (RFC 6750, section 2.3). Every endpoint accepts it.
 pub(crate) const ACCESS_TOKEN: &str = "access_token";
 
+/// Another name of the query parameter `r`, which does not compile in generated Go clients.
+pub(crate) const READ_QUORUM: &str = "read_quorum";
+
 /// The access rule, metrics label and parameters of a route.
 #[derive(Debug, Clone, Copy)]
 pub struct Endpoint {
@@ -160,7 +163,8 @@ impl Endpoint {
         let mut seen = Vec::new();
         for (name, value) in query_pairs(query).filter(|(name, _)| *name != ACCESS_TOKEN) {
             let decoded = percent_decoded(name).unwrap_or_default();
-            let known = self.query_names().find(|known| known.as_bytes() == decoded);
+            let wanted = if decoded == READ_QUORUM.as_bytes() { b"r" } else { decoded.as_slice() };
+            let known = self.query_names().find(|known| known.as_bytes() == wanted);
             let name = known.ok_or_else(|| self.unknown_parameter(name))?;
             seen.push(name);
             self.check_occurrences(name, seen.iter().filter(|earlier| **earlier == name).count())?;

@@ -18,7 +18,7 @@ pub struct Route {
     /// The OpenAPI path template. A trailing `{name}` matches the rest of the raw path, which may be empty, unless
     /// a route continues after that parameter. It then matches one segment.
     pub path: String,
-    pub(super) method: &'static str,
+    pub(crate) method: &'static str,
     /// The access rule and the parameters.
     pub endpoint: Endpoint,
     pub(super) handler: Option<MethodRouter>,

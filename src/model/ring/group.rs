@@ -5,10 +5,9 @@ use crate::base::NodeId;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use utoipa::ToSchema;
 
 /// A named set of nodes. Each partition of a layout with groups is stored on exactly the nodes of one group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaGroup {
     /// The operator's name for the group, unique within the layout.
     pub name: String,

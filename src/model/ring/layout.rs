@@ -9,7 +9,6 @@ use crate::base::limits::{MAX_EPOCH, MAX_STRONG_PREFIXES};
 use crate::base::{ClusterId, ClusterVersion, Key, KeyPrefix, NodeId, Nodes, VersionRange};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use utoipa::ToSchema;
 
 /// Maximum number of nodes in a layout. Planning and peer connections both grow quadratically with it.
 pub const MAX_NODES: usize = 512;
@@ -61,7 +60,7 @@ pub struct Layout {
 }
 
 /// A node's entry in a layout.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LayoutNode {
     /// The node's id.
     pub id: NodeId,

@@ -16,23 +16,21 @@ const FLOOR_MARGIN: u64 = 1 << 32;
 
 /// The settings that determine how keys are stored. They can change only while their prefix has no keys, except in a
 /// [conversion](SchemaChange::is_conversion).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct KeySchema {
     /// Whether the keys are strong.
     pub is_strong: bool,
     /// Whether the keys are convergent counters.
     pub is_counter: bool,
     /// The number of segments after the prefix that belong to the partition key.
-    #[schema(required)]
     pub partition_segments: Option<u8>,
 }
 
 /// A change of the schemas of some prefixes. They accept no writes until a later layout applies or cancels the change
 /// (freeze rule).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SchemaChange {
     /// The prefix of the namespace.
-    #[schema(value_type = String)]
     prefix: KeyPrefix,
     /// The new schema, without the settings of shorter prefixes.
     schema: KeySchema,
@@ -50,18 +48,16 @@ pub struct SchemaChange {
 }
 
 /// The new schema of one prefix, without the settings of shorter prefixes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct PrefixSchema {
-    #[schema(value_type = String)]
     prefix: KeyPrefix,
     schema: KeySchema,
 }
 
 /// The strong keys of a cluster. They are part of the layout, so that all nodes switch a prefix at the same version.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct StrongKeys {
     /// Every key that starts with one of these prefixes is strong.
-    #[schema(value_type = Vec<String>)]
     pub prefixes: Vec<KeyPrefix>,
     /// All new revisions are above this one. A forced recovery raises it, which starts a new *generation* of registers.
     pub base_revision: u64,
@@ -92,13 +88,12 @@ pub enum CounterKeysError {
 }
 
 /// The partition keys of a cluster. They are part of the layout, so that all nodes switch a prefix at the same version.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PartitionKeys {
     /// The rules in effect. Their prefixes do not overlap.
     rules: Vec<PartitionRule>,
     /// Keeps the position of the next field. Layouts of cluster version 3 may have a value here, which is ignored.
     #[serde(deserialize_with = "ignore")]
-    #[schema(required, value_type = Option<String>)]
     pending: (),
     /// New revisions are above this one (revision-floor rule). It is 0 until strong keys have moved or become eventual.
     #[serde(default)]

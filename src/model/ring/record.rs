@@ -4,16 +4,13 @@ use super::layout::{Layout, LayoutError, LayoutNode};
 use super::{CounterKeys, PartitionKeys, Partitioning, Placement, ReplicaGroup, SchemaChange, StrongKeys};
 use crate::base::{ClusterId, ClusterVersion, NodeId};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 use xxhash_rust::xxh3::Xxh3;
 
 /// A layout whose rows are stored as compact indices into `nodes`. Converting it back validates it.
-#[derive(Serialize, Deserialize, ToSchema)]
-#[schema(as = Layout)]
+#[derive(Serialize, Deserialize)]
 pub struct LayoutRecord {
     version: u64,
     cluster: ClusterId,
-    #[schema(value_type = u32)]
     partitions: Partitioning,
     replicas: usize,
     nodes: Vec<LayoutNode>,
@@ -38,14 +35,12 @@ pub struct LayoutRecord {
     fenced: Option<Vec<NodeId>>,
     /// Omitted in the first cluster version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u8>)]
     cluster_version: Option<ClusterVersion>,
     /// Omitted if no namespace has partition keys, unless `counters` follows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     partition_keys: Option<PartitionKeys>,
     /// Omitted if no namespace has counters, unless `schema_change` follows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<Vec<String>>)]
     counters: Option<CounterKeys>,
     /// Omitted if there is none, as always before cluster version 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]

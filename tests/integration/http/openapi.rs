@@ -45,7 +45,6 @@ impl Operation<'_> {
             return request;
         };
         let example = &content["example"];
-        let content_type = if content_type == "*/*" { "text/plain" } else { content_type };
         request.header(CONTENT_TYPE, content_type).body(text(example))
     }
 
@@ -67,6 +66,9 @@ fn operations(document: &Value) -> Vec<Operation<'_>> {
 
 /// Formats an example value for a request.
 fn text(example: &Value) -> String {
+    if let Some([only @ Value::String(_)]) = example.as_array().map(Vec::as_slice) {
+        return text(only);
+    }
     example.as_str().map_or_else(|| example.to_string(), str::to_owned)
 }
 
@@ -184,7 +186,7 @@ impl Explorer {
     /// Moves an example request to a key that supports the parameter `name`.
     fn adapt(&self, operation: &Operation<'_>, name: &str, mut request: Request) -> Request {
         match (operation.path, name) {
-            ("/txn", "r" | "w" | "sloppy") => {
+            ("/txn", "read_quorum" | "w" | "sloppy") => {
                 request.json(&json!({"then": [{"op": "increment", "key": "views/home"}]}))
             }
             ("/changes", "prefix" | "key") => {
@@ -312,7 +314,8 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
     let puts: Vec<Value> = (0..100).map(|n| json!({"op": "put", "key": n.to_string(), "value": ""})).collect();
     let batch = Request::raw(Method::POST, "/batch").body(json!({"ops": puts}).to_string());
     assert!(node.send(batch).status.is_success());
-    let document = node.send(Request::raw(Method::GET, "/openapi.json")).json().unwrap();
+    let document =
+        crate::support::declared::resolved(node.send(Request::raw(Method::GET, "/openapi.json")).json().unwrap());
     assert_eq!(document["openapi"], "3.1.0");
     let explorer = Explorer { node, document, authorization };
     let linked = &explorer.follow_links() | &explorer.follow_transaction_links();
@@ -337,7 +340,6 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
         };
         let response = explorer.send_checked(&operation, request_for(&token));
         let succeeded = match operation.path {
-            "/ui" => response.status == 302,
             // No change is in progress.
             "/admin/layout/revert" => response.status == 412,
             _ => response.status.is_success(),

@@ -12,12 +12,28 @@ pub(crate) async fn send(client: &Client, request: Request) -> Response {
     static DOCUMENT: OnceCell<Value> = OnceCell::const_new();
     let (method, path) = (request.method.clone(), request.path.clone());
     let response = client.send(request).await.unwrap();
-    let served = async || client.send(Request::raw(Method::GET, "/openapi.json")).await.unwrap().json().unwrap();
+    let served =
+        async || resolved(client.send(Request::raw(Method::GET, "/openapi.json")).await.unwrap().json().unwrap());
     let document = DOCUMENT.get_or_init(served).await;
     if let Some(operation) = operation(document, &method, &path) {
         assert_eq!(undeclared(operation, &response), [""; 0], "{method} {path}: {}", response.status);
     }
     response
+}
+
+/// Replaces the references to shared responses with the responses.
+pub(crate) fn resolved(mut document: Value) -> Value {
+    let shared = document["components"]["responses"].clone();
+    for methods in document["paths"].as_object_mut().unwrap().values_mut() {
+        for operation in methods.as_object_mut().unwrap().values_mut() {
+            for response in operation["responses"].as_object_mut().unwrap().values_mut() {
+                if let Some(path) = response["$ref"].as_str() {
+                    *response = shared.get(path.rsplit('/').next().unwrap()).unwrap().clone();
+                }
+            }
+        }
+    }
+    document
 }
 
 /// Returns the OpenAPI operation for a request, or `None` if no route matches.
@@ -30,7 +46,7 @@ fn operation<'a>(document: &'a Value, method: &Method, path: &str) -> Option<&'a
     let mut paths = document["paths"].as_object().unwrap().iter().filter(|(template, _)| fits(template));
     // Methods are case-sensitive, but the document names them in lower case.
     let name = Some(method.as_str()).filter(|name| *name == name.to_uppercase())?.to_lowercase();
-    paths.find_map(|(_, methods)| methods.get(&name))
+    paths.find_map(|(_, methods)| methods.get(if name == "head" { "get" } else { &name }))
 }
 
 /// Returns the names of the headers that `operation` should declare for this status but does not.

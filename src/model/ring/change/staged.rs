@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 pub const MAX_STAGED: usize = 2 * MAX_NODES;
 
 /// One change to the layout.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
     /// Adds a node.
@@ -61,7 +61,7 @@ pub enum Change {
 }
 
 /// How a node leaves. Only an operator can decide that a node has failed permanently.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Departure {
     /// The node is up or will return. The change waits until its data has been copied.
@@ -76,6 +76,7 @@ pub struct StagedChanges {
     /// The base version. The changes become invalid once another version is current.
     pub base: u64,
     /// The changes in staging order. Each is valid after the preceding ones.
+    #[schema(value_type = Vec<Object>)]
     pub changes: Vec<Change>,
 }
 

@@ -87,6 +87,11 @@ fn declared(method: &str, path: &str) -> Vec<u16> {
         let body = response.windows(4).position(|window| window == b"\r\n\r\n").unwrap() + 4;
         serde_json::from_slice(&response[body..]).unwrap()
     });
+    // The document omits the pages for browsers, and HEAD.
+    if ["/ui", "/docs", "/redoc"].iter().any(|page| path.starts_with(page)) {
+        return [declared("GET", "/"), vec![304, 404, 405]].concat();
+    }
+    let method = if method == "HEAD" { "GET" } else { method };
     let paths = document["paths"].as_object().unwrap();
     let fits = |template: &str| match template.split_once('{') {
         // Where several templates share the prefix, each parameter is one segment. Otherwise it is the rest of the path.

@@ -1,13 +1,14 @@
 //! The OpenAPI document and the pages that display it.
 
 use super::fixture::*;
+use crate::support::declared::resolved;
 use crate::support::requests::status_and_code;
 use dunlin_model::policy::Namespace;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 fn with_document(test: impl FnOnce(Value)) {
-    with_api(async |api| test(api.get("/openapi.json").await.json().unwrap()));
+    with_api(async |api| test(resolved(api.get("/openapi.json").await.json().unwrap())));
 }
 
 #[test]
@@ -16,6 +17,10 @@ fn every_route_is_documented_under_a_unique_operation_id() {
         let mut ids = BTreeSet::new();
         for (method, path, _) in dunlin_http::api().permissions() {
             let operation = &document["paths"][path][method.to_lowercase()];
+            if *method == "HEAD" || ["/ui", "/docs", "/redoc"].iter().any(|page| path.starts_with(page)) {
+                assert!(operation.is_null(), "{method} {path}");
+                continue;
+            }
             assert!(ids.insert(operation["operationId"].as_str().unwrap()), "{method} {path}");
             assert!(operation["summary"].is_string() && operation["tags"][0].is_string(), "{method} {path}");
             assert!(operation["responses"]["401"]["description"].as_str().unwrap().contains("`unauthenticated`"));
@@ -57,7 +62,24 @@ fn schemas_are_closed_and_only_required_fields_are_nullable() {
         assert_eq!([&encoded["type"], &encoded["contentEncoding"]], ["string", "base64"]);
         assert_eq!(sibling["properties"]["node"]["type"], json!(["string", "null"]));
         assert_eq!(schemas["Item"]["properties"]["expires_at"]["$ref"], "#/components/schemas/Timestamp");
-        assert_eq!(schemas["BatchOperation"]["oneOf"][0]["allOf"][0]["oneOf"][1], json!({"required": ["key_b64"]}));
+    });
+}
+
+/// `tests/black_box.sh languages` runs the generators themselves.
+#[test]
+fn document_is_small_and_has_only_constructs_that_generators_support() {
+    with_api(async |api| {
+        let response = api.get("/openapi.json").await;
+        assert!(response.body.len() < 400_000, "{}", response.body.len());
+        let document = response.json().unwrap();
+        for construct in [r#""items":false"#, r#""allOf""#, r#""name":"r""#, "mutualTLS", "actor_gc\""] {
+            assert!(!document.to_string().contains(construct), "{construct}");
+        }
+        let key = &document["paths"]["/kv/{key}"];
+        assert_eq!(key["put"]["requestBody"]["content"]["application/octet-stream"]["schema"]["format"], "binary");
+        let types = Vec::from_iter(key["get"]["responses"]["200"]["content"].as_object().unwrap().keys());
+        assert_eq!(types, ["*/*", "application/octet-stream"]);
+        assert!(document["components"]["schemas"]["BatchOperationPut"]["properties"]["value"].is_object());
     });
 }
 

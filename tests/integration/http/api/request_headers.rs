@@ -37,13 +37,18 @@ fn every_route_refuses_the_headers_that_it_does_not_document() {
     with_api(async |api| {
         let document = api.get("/openapi.json").await.json().unwrap();
         for (path, methods) in document["paths"].as_object().unwrap() {
-            for (method, operation) in methods.as_object().unwrap().iter().filter(|(method, _)| *method != "head") {
+            for (method, operation) in methods.as_object().unwrap() {
                 let method: Method = method.to_uppercase().parse().unwrap();
                 let in_writes = if method.is_safe() { &[] } else { IN_WRITES };
                 for (name, value, status) in IN_ANY_REQUEST.iter().chain(in_writes) {
                     let is_name = |text: &serde_json::Value| text.as_str().unwrap().eq_ignore_ascii_case(name);
                     let is_documented =
-                        operation["parameters"].as_array().unwrap().iter().any(|one| is_name(&one["name"]));
+                        operation["parameters"].as_array().unwrap().iter().any(|one| is_name(&one["name"]))
+                            || operation["description"]
+                                .as_str()
+                                .unwrap()
+                                .to_lowercase()
+                                .contains(&format!("headers `{name}`"));
                     if is_documented || (path == "/kv" && *name == "dunlin-transaction") {
                         continue;
                     }
