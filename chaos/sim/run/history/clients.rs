@@ -95,10 +95,14 @@ impl HistoryWorkload {
     /// Reads the next page at any node, and returns whether the reader has caught up.
     async fn follow(&self, cluster: &ClusterIo) -> Result<bool, JobError> {
         let keys = HistoryKeys::Prefix(STRONG_PREFIX.into());
-        let cursor = self.cursor.borrow().as_ref().and_then(|text| HistoryCursor::decode(text.as_bytes(), &keys));
+        let cursor = self
+            .cursor
+            .borrow()
+            .as_ref()
+            .and_then(|text| HistoryCursor::decode(text.as_bytes(), &keys, HistoryShard::ALL));
         let began = cluster.now();
         let Some(page) = read(cluster, &keys, cursor).await? else { return Ok(false) };
-        self.cursor.replace(Some(page.next.encode(&keys)));
+        self.cursor.replace(Some(page.next.encode(&keys, HistoryShard::ALL)));
         self.followed.borrow_mut().extend(page.changes);
         if !page.has_more {
             check_complete(&self.sent.borrow(), &self.followed.borrow(), began).map_err(violation)?;
