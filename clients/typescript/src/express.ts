@@ -2,18 +2,15 @@
 
 import { checkFields, checkPrefix } from "./checks.js";
 import type { Dunlin } from "./client.js";
-import type { DunlinError } from "./errors.js";
+import { KeyOrder } from "./key-order.js";
+import { Sessions, type Session } from "./sessions.js";
 import { storedKey } from "./stored-key.js";
-import { MAX_TTL_MS, type Entry } from "./values.js";
+import type { Entry } from "./values.js";
 
 const DEFAULT_SESSION_TTL_MS = 24 * 3600 * 1000;
-/** express-session computes `originalMaxAge` from two readings of the clock, so it drifts. */
-const MAX_DRIFT_MS = 100;
-/** Ends an update that has nothing to write. */
-const OUTDATED = new Error("the session has ended, or has another lifetime");
+/** The default of express-rate-limit. */
+const DEFAULT_WINDOW_MS = 60_000;
 
-type Lifetime = number | null | undefined;
-type Session = { cookie?: { expires?: Date | string | null; originalMaxAge?: Lifetime } };
 type Callback<T> = (error: unknown, result?: T) => void;
 
 export interface SessionStoreOptions {
@@ -30,12 +27,12 @@ export function sessionStore<Store extends object>(
   options: SessionStoreOptions = {},
 ): Store {
   checkFields(options, ["prefix", "ttl"]);
-  const sessions = new Sessions(db, options);
+  const sessions = new Sessions(db, options.prefix ?? "sessions/", options.ttl ?? DEFAULT_SESSION_TTL_MS);
   const Base = expressSession.Store as unknown as new () => { createSession(request: object, data: object): Session };
   class DunlinStore extends Base {
     override createSession(request: object, data: object): Session {
       const session = super.createSession(request, data);
-      sessions.stored.set(session, session.cookie?.originalMaxAge);
+      sessions.loaded(session);
       return session;
     }
     get(id: string, callback: Callback<Session | null>): void {
@@ -50,106 +47,33 @@ export function sessionStore<Store extends object>(
     destroy(id: string, callback?: Callback<void>): void {
       report(sessions.destroy(id), callback);
     }
-    length(callback: Callback<number>): void {
-      report(db.count({ prefix: sessions.prefix }), callback);
+    all(callback?: Callback<Record<string, Session>>): void {
+      report(sessions.all(), callback);
+    }
+    length(callback?: Callback<number>): void {
+      report(sessions.length(), callback);
     }
     clear(callback?: Callback<number>): void {
-      report(db.deletePrefix(sessions.prefix), callback);
+      report(sessions.clear(), callback);
     }
   }
   return new DunlinStore() as unknown as Store;
 }
 
-/** Without a callback, a failure is an unhandled rejection. */
 function report<T>(promise: Promise<T>, callback?: Callback<T>): void {
-  void promise.then((result) => callback?.(null, result), callback);
+  void promise.then((result) => callback?.(null, result), callback ?? log);
 }
 
-/** Returns `false` instead of an error with this code. */
-async function succeeds(write: Promise<unknown>, code: string): Promise<boolean> {
-  try {
-    await write;
-    return true;
-  } catch (error) {
-    if ((error as DunlinError).code === code) return false;
-    throw error;
-  }
+/** Reports a failure for which nobody may be waiting. As an unhandled rejection, it would end the process. */
+function log(error: unknown): void {
+  console.error("A call of a Dunlin store for Express has failed:", error);
 }
 
-/** Converts a session as other stores do. The client itself refuses what JSON changes, such as a Buffer or NaN. */
-function plain(session: Session): Session {
-  return JSON.parse(JSON.stringify(session));
-}
-
-/** All writes are conditional, because a plain write of an eventual key is not ordered with a logout. */
-class Sessions {
-  readonly prefix: string;
-  /** The sessions that have been read or written, with their lifetime then. If their key is absent, they have ended. */
-  readonly stored = new WeakMap<Session, Lifetime>();
-  readonly #db: Dunlin;
-  readonly #ttl: number;
-
-  constructor(db: Dunlin, { prefix = "sessions/", ttl = DEFAULT_SESSION_TTL_MS }: SessionStoreOptions) {
-    this.prefix = prefix;
-    this.#db = db;
-    this.#ttl = ttl;
-  }
-
-  async get(id: string): Promise<Session | null> {
-    const key = await storedKey(this.prefix, id);
-    try {
-      return (await this.#db.get<Session>(key))?.value ?? null;
-    } catch (error) {
-      if ((error as DunlinError).code !== "siblings") throw error;
-      return (await this.#db.siblings<Session>(key)).siblings[0]?.value ?? null;
-    }
-  }
-
-  async set(id: string, session: Session): Promise<void> {
-    const value = plain(session);
-    const key = await storedKey(this.prefix, id);
-    const ttl = this.#ttlOf(session);
-    const write = (ifMatch: "*" | null): Promise<boolean> =>
-      succeeds(this.#db.set(key, value, { ttl, ifMatch }), "precondition_failed");
-    if (this.stored.has(session) || !(await write(null))) await write("*");
-    this.stored.set(session, value.cookie?.originalMaxAge);
-  }
-
-  /**
-   * Changes only the cookie, so that it cannot undo the changes of a concurrent request. If such a request has set
-   * another lifetime and this one has not, it changes nothing.
-   */
-  async touch(id: string, session: Session): Promise<void> {
-    const key = await storedKey(this.prefix, id);
-    const { cookie } = plain({ cookie: session.cookie });
-    const ttl = this.#ttlOf(session);
-    const read = this.stored.get(session);
-    const isRenewal = read !== undefined && Math.abs((read ?? 0) - (cookie?.originalMaxAge ?? 0)) <= MAX_DRIFT_MS;
-    const value = isRenewal ? { ...cookie, originalMaxAge: read } : cookie;
-    const tests = isRenewal ? [{ op: "test", path: "/cookie/originalMaxAge", value: read }] : [];
-    const change = (stored?: Session): Session => {
-      if (!stored || (isRenewal && stored.cookie?.originalMaxAge !== read)) throw OUTDATED;
-      return { ...stored, cookie: value };
-    };
-    try {
-      await this.#db.patch(key, [...tests, { op: "add", path: "/cookie", value }], { ttl }).catch((error) => {
-        // A node patches only a single value of up to 1 MiB.
-        if (!["siblings", "value_too_large"].includes(error.code)) throw error;
-        return this.#db.update(key, change, { ttl, merge: ([newest]) => newest });
-      });
-    } catch (error) {
-      if (error !== OUTDATED && !["not_found", "test_failed"].includes((error as DunlinError).code)) throw error;
-    }
-  }
-
-  async destroy(id: string): Promise<void> {
-    await succeeds(this.#db.delete(await storedKey(this.prefix, id), { ifMatch: "*" }), "precondition_failed");
-  }
-
-  #ttlOf({ cookie }: Session): number {
-    const ttl = cookie?.expires ? new Date(cookie.expires).getTime() - Date.now() : this.#ttl;
-    return Math.min(Math.max(ttl, 1), MAX_TTL_MS);
-  }
+/** Returns a promise that fails only for a caller who awaits it. Programs do not await a store in memory. */
+function logged(promise: Promise<unknown>): Promise<void> {
+  const ended = promise.then(() => {});
+  ended.catch(log);
+  return ended;
 }
 
 export interface RateLimitInfo {
@@ -161,7 +85,8 @@ export interface RateLimitInfo {
 export class RateLimitStore {
   readonly prefix: string;
   readonly #db: Dunlin;
-  #windowMs?: number;
+  readonly #order = new KeyOrder();
+  #windowMs = DEFAULT_WINDOW_MS;
 
   /** The prefix must be strong, and each limiter needs its own. */
   constructor(db: Dunlin, prefix: string) {
@@ -170,34 +95,48 @@ export class RateLimitStore {
     this.prefix = prefix;
   }
 
-  init({ windowMs }: { windowMs: number }): void {
+  init({ windowMs = DEFAULT_WINDOW_MS }: { windowMs?: number } = {}): void {
     this.#windowMs = windowMs;
   }
 
-  async get(client: string): Promise<RateLimitInfo | undefined> {
-    const entry = await this.#db.get(await storedKey(this.prefix, client));
-    return entry ? infoOf(entry) : undefined;
-  }
-
-  async increment(client: string): Promise<RateLimitInfo> {
-    const key = await storedKey(this.prefix, client);
-    const { results } = await this.#db.transact({
-      then: [
-        { op: "increment", key, ttl: this.#windowMs },
-        { op: "get", key },
-      ],
+  get(client: string): Promise<RateLimitInfo | undefined> {
+    return this.#order.read([client], async () => {
+      const entry = await this.#db.get(await storedKey(this.prefix, client));
+      return entry ? infoOf(entry) : undefined;
     });
-    return infoOf(results[1] as Entry<unknown>);
   }
 
+  /** Increments commute, so they wait only for earlier decrements and resets. */
+  increment(client: string): Promise<RateLimitInfo> {
+    return this.#order.read([client], async () => {
+      const key = await storedKey(this.prefix, client);
+      const { results } = await this.#db.transact({
+        then: [
+          { op: "increment", key, ttl: this.#windowMs },
+          { op: "get", key },
+        ],
+      });
+      return infoOf(results[1] as Entry<unknown>);
+    });
+  }
+
+  /** A failure is only logged, because it ends the process with some versions of express-rate-limit. */
   async decrement(client: string): Promise<void> {
-    const key = await storedKey(this.prefix, client);
-    // After the end of the window, there is no request to take back.
-    await this.#db.transact({ if: [{ key, exists: true }], then: [{ op: "increment", key, by: -1 }] });
+    const decrement = async (): Promise<void> => {
+      const key = await storedKey(this.prefix, client);
+      // After a reset or the end of the window, there may be no request to take back.
+      const hasHits = { key, where: [{ field: "#", gt: 0 }] };
+      await this.#db.transact({ if: [hasHits], then: [{ op: "increment", key, by: -1 }] });
+    };
+    await this.#order.writeUnordered(client, decrement).catch(log);
   }
 
-  async resetKey(client: string): Promise<void> {
-    await this.#db.delete(await storedKey(this.prefix, client));
+  resetKey(client: string): Promise<void> {
+    return logged(this.#order.write([client], async () => this.#db.delete(await storedKey(this.prefix, client))));
+  }
+
+  resetAll(): Promise<void> {
+    return logged(this.#order.write(undefined, () => this.#db.deletePrefix(this.prefix)));
   }
 }
 

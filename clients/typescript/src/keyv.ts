@@ -1,6 +1,7 @@
 import { checkFields } from "./checks.js";
 import type { Dunlin } from "./client.js";
 import type { DunlinError } from "./errors.js";
+import { KeyOrder } from "./key-order.js";
 import { isHashed, storedKey } from "./stored-key.js";
 import type { Operation } from "./transaction.js";
 import { bytesOf, encode, MAX_IDEMPOTENT_BYTES, MAX_TTL_MS, type Entry } from "./values.js";
@@ -27,6 +28,8 @@ export class KeyvDunlin {
   /** The namespaces of the Keyv instances before the latest one. */
   readonly #earlier = new Set<string>();
   #latest: { namespace?: string; isAttached?: true } = {};
+  readonly #order = new KeyOrder();
+  readonly #errorListeners = new Set<(error: unknown) => void>();
   #hasNewListener = false;
   #isKeyv6 = false;
 
@@ -87,7 +90,21 @@ export class KeyvDunlin {
     return this.#folder(matches.sort((a, b) => b.length - a.length)[0]);
   }
 
-  async get<T>(key: string): Promise<T | undefined> {
+  get<T>(key: string): Promise<T | undefined> {
+    return this.#reported(this.#order.read([key], () => this.#get<T>(key)));
+  }
+
+  /** Keyv 5 turns a failed read into a miss without an event, so the adapter emits one. */
+  async #reported<T>(read: Promise<T>): Promise<T> {
+    try {
+      return await read;
+    } catch (error) {
+      if (!this.#isKeyv6) for (const listener of this.#errorListeners) listener(error);
+      throw error;
+    }
+  }
+
+  async #get<T>(key: string): Promise<T | undefined> {
     const folder = this.#folderOf(key);
     const stored = await storedKey(folder, key);
     const entry = await this.#unlessDown((signal) => this.#cache.get(stored, { signal }));
@@ -95,9 +112,12 @@ export class KeyvDunlin {
   }
 
   /** Keyv 5 expects a miss for each read that fails. */
-  async getMany<T>(keys: string[]): Promise<(T | undefined)[]> {
-    const reads = this.#readAll<T>(keys);
-    return Promise.all(this.#isKeyv6 ? reads : reads.map((read) => read.catch(() => undefined)));
+  getMany<T>(keys: string[]): Promise<(T | undefined)[]> {
+    return this.#order.read(keys, async () => {
+      const reads = this.#readAll<T>(keys);
+      const all = this.#reported(Promise.all(reads));
+      return this.#isKeyv6 ? all : all.catch(() => Promise.all(reads.map((read) => read.catch(() => undefined))));
+    });
   }
 
   #readAll<T>(keys: string[]): Promise<T | undefined>[] {
@@ -112,7 +132,7 @@ export class KeyvDunlin {
       } catch (error) {
         if ((error as DunlinError).code === "unreachable") throw error;
         // A batch omits large values, and fails as a whole if one of its keys does.
-        return this.get<T>(key);
+        return this.#get<T>(key);
       }
     });
   }
@@ -126,7 +146,7 @@ export class KeyvDunlin {
 
   /** `ttl` is in milliseconds. */
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
-    await this.#setAlone(await this.#putOf(key, value, ttl));
+    await this.#order.write([key], async () => this.#setAlone(await this.#putOf(key, value, ttl)));
     return true;
   }
 
@@ -144,7 +164,8 @@ export class KeyvDunlin {
   /** Returns whether the key had a value. */
   async delete(key: string): Promise<boolean> {
     try {
-      await this.#cache.delete(await storedKey(this.#folderOf(key), key), { ifMatch: "*" });
+      const stored = (): Promise<string> => storedKey(this.#folderOf(key), key);
+      await this.#order.write([key], async () => this.#cache.delete(await stored(), { ifMatch: "*" }));
       return true;
     } catch (error) {
       if ((error as DunlinError).code === "precondition_failed") return false;
@@ -154,35 +175,47 @@ export class KeyvDunlin {
 
   // Keyv 6 passes its namespace only to an adapter that has the next four methods.
 
-  async has(key: string): Promise<boolean> {
-    return (await this.get(key)) !== undefined;
+  get has(): (key: string) => Promise<boolean> {
+    return this.#unlessKeyv5(async (key) => (await this.get(key)) !== undefined);
   }
 
-  async hasMany(keys: string[]): Promise<boolean[]> {
-    return (await Promise.all(this.#readAll(keys))).map((value) => value !== undefined);
+  get hasMany(): (keys: string[]) => Promise<boolean[]> {
+    return this.#unlessKeyv5(async (keys) => (await this.getMany(keys)).map((value) => value !== undefined));
+  }
+
+  /** Keyv 5 ignores `throwOnErrors` for these methods of an adapter, and always throws. Without them, it uses `get`. */
+  #unlessKeyv5<Method>(method: Method): Method {
+    return (this.#latest.isAttached && !this.#isKeyv6 ? undefined : method) as Method;
   }
 
   /** Keyv 5 returns this result to its caller, although its types declare none. */
   async setMany<Result = boolean[]>(entries: { key: string; value: unknown; ttl?: number }[]): Promise<Result> {
     const last = new Map(entries.map((entry) => [entry.key, entry]));
-    const puts = await Promise.all([...last.values()].map(({ key, value, ttl }) => this.#putOf(key, value, ttl)));
+    await this.#order.write([...last.keys()], () => this.#setAll([...last.values()]));
+    return entries.map(() => true) as Result;
+  }
+
+  async #setAll(entries: { key: string; value: unknown; ttl?: number }[]): Promise<void> {
+    const puts = await Promise.all(entries.map(({ key, value, ttl }) => this.#putOf(key, value, ttl)));
     const large = new Set(puts.filter(({ value }) => bytesOf(encode(value).body).length > MAX_IDEMPOTENT_BYTES));
     const batch = this.#cache.writeAll(puts.filter((put) => !large.has(put)));
     await Promise.all([batch, ...[...large].map((put) => this.#setAlone(put))]);
-    return entries.map(() => true) as Result;
   }
 
   /** Returns whether each key had a value for Keyv 6, and whether all had one for Keyv 5. */
   async deleteMany<Result = boolean | boolean[]>(keys: string[]): Promise<Result> {
-    const stored = await Promise.all(keys.map(async (key) => storedKey(this.#folderOf(key), key)));
-    const deleted = await this.#cache.writeAll(stored.map((key) => ({ op: "delete", key })));
+    const deleted = await this.#order.write(keys, async () => {
+      const stored = await Promise.all(keys.map(async (key) => storedKey(this.#folderOf(key), key)));
+      return this.#cache.writeAll(stored.map((key) => ({ op: "delete", key })));
+    });
     return (this.#isKeyv6 ? deleted : deleted.every(Boolean)) as Result;
   }
 
   /** Deletes the keys of the namespace. */
   async clear(): Promise<void> {
     if (this.#isShared) throw new TypeError(SHARED);
-    await this.#db.deletePrefix(this.#folder(this.#latest.namespace));
+    const folder = this.#folder(this.#latest.namespace);
+    await this.#order.write(undefined, () => this.#db.deletePrefix(folder));
   }
 
   /** Yields the keys of the namespace with their values. Each instance of Keyv 5 gets this function when it starts. */
@@ -192,6 +225,7 @@ export class KeyvDunlin {
   }
 
   async *#entries<T>(folder: string): AsyncGenerator<[string, T], void> {
+    await this.#order.read(undefined, async () => {});
     for await (const listed of this.#db.list({ prefix: folder })) {
       let wrapped;
       try {
@@ -205,9 +239,9 @@ export class KeyvDunlin {
     }
   }
 
-  /** Each Keyv instance subscribes to connection errors. There are none, because each call reports its own failure. */
-  on(event?: string, listener?: (error: unknown) => void): this;
-  on(): this {
+  /** Each Keyv instance subscribes to errors, and passes them on to its own listeners. */
+  on(event?: string, listener?: (error: unknown) => void): this {
+    if (event === "error" && listener && !this.#isKeyv6) this.#errorListeners.add(listener);
     this.#hasNewListener = true;
     return this;
   }

@@ -1,0 +1,133 @@
+// Runs each adapter beside the memory store of its library, and while the cluster is down.
+
+const assert = require("node:assert/strict");
+const { test } = require("node:test");
+const { promisify } = require("node:util");
+const { Dunlin } = require("dunlin");
+const { RateLimitStore, sessionStore } = require("dunlin/express");
+const { KeyvDunlin } = require("dunlin/keyv");
+const { MemoryStore } = require("express-rate-limit");
+const session = require("express-session");
+
+const db = new Dunlin(process.env.DUNLIN_URL);
+const down = new Dunlin("http://127.0.0.1:1", { retryFor: 0 });
+const cookie = (ms) => ({ originalMaxAge: 60_000, expires: new Date(Date.UTC(2100, 0) + ms) });
+
+/** Runs `steps` with both stores, and compares the results that they record. */
+async function compare(stores, steps) {
+  const results = [];
+  for (const store of stores) {
+    const seen = [];
+    await steps(store, (result) => seen.push(JSON.parse(JSON.stringify(result ?? null))));
+    results.push(seen);
+  }
+  assert.deepEqual(results[0], results[1]);
+}
+
+function promised(store) {
+  const names = ["get", "set", "touch", "destroy", "all", "length", "clear", "load"];
+  return Object.fromEntries(names.map((name) => [name, promisify(store[name].bind(store))]));
+}
+
+for (const prefix of ["sessions/", "strong/sessions/"]) {
+  test(`sessions under ${prefix} behave as in memory`, async () => {
+    await compare([sessionStore(session, db, { prefix }), new session.MemoryStore()], async (raw, see) => {
+      const store = promised(raw);
+      const ada = { cookie: cookie(0), name: "ada" };
+      await store.set("a", ada);
+      await store.set("~z", { cookie: {} });
+      await store.set("expired", { cookie: { expires: new Date(0) } });
+      see([await store.get("expired"), await store.get("absent")]);
+      await store.touch("a", { cookie: cookie(1000), name: "ignored" });
+      await store.touch("absent", ada);
+      await store.destroy("expired");
+      see([await store.all(), await store.length()]);
+      await store.destroy("a");
+      see([await store.all(), await store.length()]);
+      await store.set("a", ada);
+      see(await store.get("a"));
+      for (let count = 0; count < 5; count++) raw.set("b", { cookie: {}, count });
+      see(await store.get("b"));
+      raw.clear();
+      see([await store.all(), await store.length()]);
+    });
+  });
+
+  test(`a session under ${prefix} that expires during its request is saved, unless it was also ended`, async () => {
+    const store = promised(sessionStore(session, db, { prefix: `${prefix}late/` }));
+    const endings = { expired: () => {}, destroyed: store.destroy, cleared: () => store.clear() };
+    for (const [id, end] of Object.entries(endings)) {
+      await store.set(id, { cookie: cookie(0) });
+      const running = await store.load(id);
+      await db.touch(`${prefix}late/${id}`, 1);
+      while (await store.get(id));
+      await end(id);
+      await store.set(id, Object.assign(running, { cart: "tea" }));
+      assert.equal((await store.get(id))?.cart, id === "expired" ? "tea" : undefined, id);
+    }
+  });
+}
+
+test("a rate limit counts as in memory", async () => {
+  await compare([new RateLimitStore(db, "strong/limit/"), new MemoryStore()], async (store, see) => {
+    store.init({ windowMs: 600_000 });
+    const hit = async (client) => see((await store.increment(client)).totalHits);
+    await hit("a");
+    for (let count = 0; count < 3; count++) store.decrement("a");
+    await hit("a");
+    await hit("b");
+    store.resetKey("a");
+    await hit("a");
+    store.resetAll();
+    see(await store.get("b"));
+  });
+});
+
+test("calls that nobody awaits log their failure, and do not end the process", async (context) => {
+  const { mock } = context.mock.method(console, "error", () => {});
+  const store = sessionStore(session, down);
+  for (const name of ["set", "touch"]) store[name]("a", { cookie: {} });
+  for (const name of ["get", "destroy"]) store[name]("a");
+  for (const name of ["all", "length", "clear"]) store[name]();
+  const limit = new RateLimitStore(down, "strong/limit/");
+  for (const name of ["decrement", "resetKey", "resetAll"]) limit[name]("a");
+  while (mock.callCount() < 10) await new Promise(setImmediate);
+  await assert.rejects(limit.resetKey("a"), { code: "unreachable" });
+  await assert.rejects(limit.increment("a"), { code: "unreachable" });
+  for (const name of ["get", "destroy"]) await assert.rejects(promised(store)[name]("a"), { code: "unreachable" });
+});
+
+for (const name of ["keyv", "keyv6"]) {
+  const { Keyv } = require(name);
+
+  test(`${name} behaves as in memory`, async () => {
+    await compare([new Keyv(new KeyvDunlin(db, { prefix: `${name}/` })), new Keyv()], async (cache, see) => {
+      for (const value of [0, "", null, false, undefined, Buffer.from("a"), { a: [1] }]) {
+        see([await cache.set("k", value), await cache.get("k"), await cache.has("k")]);
+      }
+      for (const ttl of [0, -1000, 60_000.5]) see([await cache.set("ttl", ttl, ttl), await cache.has("ttl")]);
+      see([await cache.getMany([]), await cache.hasMany([]), await cache.setMany([]), await cache.deleteMany([])]);
+      see([await cache.delete("k"), await cache.delete("k"), await cache.hasMany(["k", "ttl"])]);
+      await Promise.all([1, 2, 3, 4, 5].map((value) => cache.set("last", value)));
+      see(await cache.get("last"));
+      await cache.clear();
+      see(await cache.getMany(["last", "ttl"]));
+    });
+  });
+
+  test(`${name} has a miss and an error event for each read while the cluster is down`, async () => {
+    const cache = new Keyv(new KeyvDunlin(down));
+    const misses = { get: undefined, has: false, getMany: [undefined], hasMany: [false] };
+    const errors = [];
+    cache.on("error", (error) => errors.push(error));
+    for (const [method, miss] of Object.entries(misses)) {
+      assert.deepEqual(await cache[method](Array.isArray(miss) ? ["k"] : "k"), miss);
+      assert.equal(errors.splice(0)[0]?.code, "unreachable", method);
+    }
+  });
+}
+
+test("keyv 5 throws from has only with throwOnErrors", async () => {
+  const { Keyv } = require("keyv");
+  await assert.rejects(new Keyv(new KeyvDunlin(down), { throwOnErrors: true }).has("k"), { code: "unreachable" });
+});
