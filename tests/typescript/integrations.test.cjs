@@ -257,6 +257,9 @@ for (const name of ["keyv", "keyv6"]) {
       const counted = new Dunlin(cluster.urls, { token: () => ((requests += 1), "") });
       const cache = open("writes", new KeyvDunlin(counted, { prefix: `${prefix}${name}/` }));
       const keys = ["a", "b", "é".repeat(600)];
+      // The first write also fetches the namespaces.
+      await cache.set("a", "old");
+      requests = 0;
       await cache.setMany(keys.map((key, value) => ({ key, value, ttl: 60_000 })));
       assert.equal(requests, 1);
       assert.deepEqual(await contents(cache), { a: 0, b: 1, [keys[2]]: 2 });

@@ -3,6 +3,7 @@
 import { Dunlin, HistoryGoneError, OutcomeUnknownError, SiblingsError, UnavailableError, WrongClusterError } from "dunlin";
 
 const realFetch = globalThis.fetch.bind(globalThis);
+const IS_BROWSER = "document" in globalThis;
 const show = (value) => JSON.stringify(value, (_, each) => (typeof each === "bigint" ? `${each}n` : each));
 
 function equal(actual, expected) {
@@ -176,8 +177,9 @@ const SCENARIOS = {
       inject(/batch/, respond({ results: [refused, second] }));
       await fails(() => db.batch([increment, increment]), OutcomeUnknownError);
     }
-    inject(/batch/, loseResponse);
-    await fails(() => db.batch([increment]), OutcomeUnknownError);
+    inject(/batch/, ...(IS_BROWSER ? [realFetch] : []), loseResponse);
+    if (IS_BROWSER) await db.batch([increment]);
+    else await fails(() => db.batch([increment]), OutcomeUnknownError);
     equal(await db.getCounter(increment.key), 3n);
     await db.set("not-a-number", "text");
     const invalid = { op: "increment", key: "not-a-number" };
@@ -402,7 +404,8 @@ const SCENARIOS = {
     await db.update("strong/updated", (count = 0) => count + 1);
     equal((await db.get("strong/updated")).value, 1);
     inject(/txn/, realFetch, loseResponse);
-    await fails(() => db.increment("counters/once"), OutcomeUnknownError);
+    if (IS_BROWSER) await db.increment("counters/once");
+    else await fails(() => db.increment("counters/once"), OutcomeUnknownError);
     equal(await db.getCounter("counters/once"), 1n);
     inject(/PUT/, loseResponse);
     await fails(() => db.set("lost", 1), OutcomeUnknownError);
@@ -410,6 +413,19 @@ const SCENARIOS = {
     await db.set("lost", 2);
     inject(/txn/, loseResponse, respond({ code: "locked" }, 423));
     await fails(() => db.increment("strong/once"), OutcomeUnknownError);
+  },
+
+  async resendOfABrowserHasNoFurtherEffect({ db }) {
+    if (!IS_BROWSER) return;
+    const resend = (url, init) => loseResponse(url, init).catch(() => realFetch(url, init));
+    inject(/POST .*(txn|batch|kv\?)/, ...Array(20).fill(resend));
+    for (const key of ["counters/resent", "strong/resent", "resent"]) {
+      await db.increment(key);
+      await db.batch([{ op: "increment", key }]);
+      equal(await db.getCounter(key), 2n);
+    }
+    await db.add("added/", 1);
+    equal(await db.count({ prefix: "added/" }), 1);
   },
 
   async writeIsNotRepeatedAfterItsIdempotencyKeyMayHaveExpired({ db }) {

@@ -43,6 +43,12 @@ def test_adapter_passes_the_keyv_test_suite(project: Path, url: str, monkeypatch
     print(run(project, "npx", "vitest", "run", "keyv.test.js"))
 
 
+@pytest.mark.parametrize("file", ["adapters.test.cjs", "connections.test.cjs"])
+def test_node_program_survives_failures(project: Path, url: str, file: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("DUNLIN_URL", url)
+    print(run(project, "node", file))
+
+
 def test_types_resolve_without_exports(project: Path) -> None:
     modules = ["dunlin", "dunlin/keyv", "dunlin/express", "dunlin/testing"]
     (project / "classic.ts").write_text("".join(f'export * as m{i} from "{name}";\n' for i, name in enumerate(modules)))

@@ -1,10 +1,11 @@
+import { BATCH_CONCURRENCY, type Result } from "./combiner.js";
 import { errorOf, OutcomeUnknownError, type Schemas } from "./errors.js";
 import type { Reply } from "./http.js";
 import { stringify } from "./json.js";
 import type { BatchOptions } from "./options.js";
 import { fieldsOf, resultOf, type Operation, type OperationResult } from "./transaction.js";
 import { isOutcomeUnknown, readJson, type Transport } from "./transport.js";
-import { bytesOf } from "./values.js";
+import { bytesOf, pathOf } from "./values.js";
 
 /** The server's maximum for one request. */
 const MAX_OPERATIONS = 1000;
@@ -12,11 +13,7 @@ const MAX_OPERATIONS = 1000;
 const MAX_REQUEST_BYTES = 15 << 20;
 /** The server's limit for the values in a response. It reads further values too, but omits them. */
 const MAX_RESPONSE_BYTES = 16 << 20;
-/** A node runs this many operations at a time, and each has its own timeout. */
-export const BATCH_CONCURRENCY = 32;
 const IF_PRESENT = { if_match: "*" };
-
-type Result = Schemas["BatchResult"];
 
 interface Item {
   operation: Operation;
@@ -47,6 +44,7 @@ export async function batch(
           query: { r: r?.toString(), w: w?.toString() },
           body: `{"ops":[${part.map(({ json }) => json).join()}]}`,
           effect: writes ? "write" : "none",
+          accumulates: sent.some(({ op }) => op === "increment" || op === "patch"),
           rounds: Math.ceil(part.length / BATCH_CONCURRENCY),
           signal,
           read: (reply) => ({ results: readResults(reply, sent), size: reply.bytes.length }),
@@ -69,7 +67,6 @@ export async function batch(
  * deletes and writes of strong keys have an idempotency key, so they continue at another node after a lost response.
  */
 export async function writeAll(transport: Transport, operations: Operation[]): Promise<boolean[]> {
-  const { strongKeys } = transport.nodes;
   const pending = operations
     .map((operation) => itemOf(operation, { ...fieldsOf(operation), ...(operation.op === "delete" && IF_PRESENT) }))
     .reverse();
@@ -77,7 +74,8 @@ export async function writeAll(transport: Transport, operations: Operation[]): P
   while (pending.length > 0) {
     const part = take(pending, 0);
     const sent = part.map(({ operation }) => operation);
-    const isPlain = sent.every(({ op, key }) => op === "set" && !strongKeys.predict(key));
+    let isPlain = true;
+    for (const { op, key } of sent) isPlain &&= op === "set" && !(await transport.isStrong(pathOf(key)));
     const results = await transport
       .send({
         method: "POST",
@@ -89,10 +87,7 @@ export async function writeAll(transport: Transport, operations: Operation[]): P
         read: (reply) => readResults(reply, sent, "precondition_failed"),
       })
       .catch((error) => Promise.reject(written.includes(true) ? partlyApplied(error) : error));
-    for (const [index, { problem, revision }] of results.entries()) {
-      if (sent[index].op === "set") strongKeys.record(sent[index].key, revision !== undefined);
-      written.push(!problem);
-    }
+    for (const { problem } of results) written.push(!problem);
   }
   return written;
 }

@@ -1,9 +1,10 @@
-import { batch, readResults, writeAll } from "./batch.js";
+import { batch, writeAll } from "./batch.js";
 import { changePages, changes, type Change, type ChangePage, type ChangesOptions } from "./changes.js";
 import { checkFields, checkPatch, checkPrefix } from "./checks.js";
+import { download, MAX_LARGE_READS, wholeBody } from "./download.js";
 import { DunlinError, PreconditionFailedError, SiblingsError, UnavailableError } from "./errors.js";
 import type { Schemas } from "./errors.js";
-import { joined, textOf, type Reply } from "./http.js";
+import { textOf, type Reply } from "./http.js";
 import { parse, parseExact, stringify } from "./json.js";
 import { count, deletePrefix, items } from "./listing.js";
 import { Locks, type Lock, type LockOptions } from "./lock.js";
@@ -12,6 +13,7 @@ import type { NamespaceChanges, NamespaceOptions, NamespaceSettings } from "./na
 import { Nodes } from "./nodes.js";
 import { ABSENT, headersOf, type Abortable, type Attributes, type Conditions, type Expiry } from "./options.js";
 import type { BatchOptions, ListOptions, QueryOptions, Repeatable, UpdateOptions, WatchOptions } from "./options.js";
+import { combinable, putRequest, readRequest, writeRequest } from "./requests.js";
 import {
   transact,
   type Operation,
@@ -21,7 +23,7 @@ import {
 } from "./transaction.js";
 import { readJson, Transport, type ClientOptions, type Request } from "./transport.js";
 import { upload } from "./upload.js";
-import { checkReplacement, encode, entryOf, inherited, isEncoded, keyOf, pathOf, ttlOf } from "./values.js";
+import { checkReplacement, entryOf, inherited, isEncoded, keyOf, pathOf, ttlOf } from "./values.js";
 import { bytesOf, MAX_IDEMPOTENT_BYTES, withVersion, writtenOf } from "./values.js";
 import type { Entry, Version, Written } from "./values.js";
 import { pause } from "./waiting.js";
@@ -30,8 +32,6 @@ import { watch, type Watch } from "./watch.js";
 /** `update` retries conflicts for this multiple of `retryFor`, because racing calls succeed only one at a time. */
 const CONFLICT_RETRY_FACTOR = 6;
 const MAX_CONFLICT_BACKOFF_MS = 4000;
-/** How often a read starts again because a large value has changed between its requests. */
-const MAX_LARGE_READS = 8;
 
 const ATTRIBUTES = ["ttl", "contentType", "metadata", "headers"];
 const CONDITIONS = ["ifMatch", "context"];
@@ -76,17 +76,13 @@ export class Dunlin {
   async #get<T>(key: string, parseJson: typeof parse, signal?: AbortSignal): Promise<Entry<T> | null> {
     const path = pathOf(key);
     for (let reads = 0; reads < MAX_LARGE_READS; reads++) {
-      // A batch returns exactly the stored bytes and headers. With a GET, `fetch` would decompress the value.
-      const ops: Operation[] = [{ op: "get", key }];
-      const body = JSON.stringify({ ops });
-      const read = (reply: Reply) => readResults(reply, ops)[0];
-      const result = await this.#transport.send({ method: "POST", path: "/batch", body, effect: "none", signal, read });
+      const result = await this.#transport.send(readRequest(key, signal));
       if (result.status === 404) return null;
-      this.#transport.nodes.strongKeys.record(key, result.revision !== undefined);
+      this.#transport.nodes.strongKeys.observe(path, result.revision !== undefined);
       if (!result.truncated || isEncoded(result)) return entryOf(result, parseJson);
       try {
         const headers = headersOf({ ifMatch: result.context });
-        const read = (reply: Reply) => joined([reply.bytes]);
+        const read = (reply: Reply) => wholeBody(reply, result.size);
         const bytes = await this.#transport.send({ method: "GET", path, headers, effect: "none", signal, read });
         return entryOf(result, parseJson, bytes);
       } catch (error) {
@@ -139,7 +135,7 @@ export class Dunlin {
           query: { sibling: sibling.id },
           // The condition ensures that all values and tokens belong to one state of the key.
           headers: headersOf({ ifMatch: envelope.context }),
-          read: (reply) => ({ ...writtenOf(reply), bytes: joined([reply.bytes]) }),
+          read: (reply) => ({ ...writtenOf(reply), bytes: wholeBody(reply, sibling.size) }),
         });
         tokens.push(large.context);
         bytes = large.bytes;
@@ -155,20 +151,23 @@ export class Dunlin {
     return this.#put(key, value, options);
   }
 
-  #put(key: string, value: unknown, options: Attributes & Conditions & Repeatable): Promise<Written> {
+  async #put(key: string, value: unknown, options: Attributes & Conditions & Repeatable): Promise<Written> {
     const request = putRequest(key, value, options);
     const body = request.body!;
     // UTF-8 has at most three bytes for each code unit.
     if (3 * body.length > MAX_IDEMPOTENT_BYTES && options.idempotencyKey === undefined) {
       const bytes = (request.body = bytesOf(body));
-      const isPlain = options.ifMatch === undefined && this.#transport.nodes.strongKeys.predict(key) === false;
-      if (bytes.length > MAX_IDEMPOTENT_BYTES && !isPlain) {
+      const isLarge = bytes.length > MAX_IDEMPOTENT_BYTES;
+      if (
+        isLarge &&
+        (options.ifMatch !== undefined || (await this.#transport.isStrong(request.path, options.signal)))
+      ) {
         // The value is too large for an idempotency key, but an upload applies once too.
         const source = new Blob([bytes as BlobPart]).stream();
         return upload(this.#transport, key, source, { ...options, contentType: request.headers?.["content-type"] });
       }
     }
-    return this.#transport.send(request);
+    return await this.#transport.send(combinable(key, request, this.#transport));
   }
 
   /** Stores a value under a new key that starts with `prefix` and sorts by time. */
@@ -179,7 +178,8 @@ export class Dunlin {
       ...putRequest("", value, options),
       method: "POST",
       path: "/kv",
-      key: undefined,
+      isOfKey: false,
+      accumulates: true,
       query: { prefix, ttl: ttlOf(options.ttl) },
       read: (reply) => Object.assign(writtenOf(reply), { key: keyOf(readJson(reply)) }),
     });
@@ -188,7 +188,7 @@ export class Dunlin {
   /** Deletes the key. An absent key is not an error. */
   async delete(key: string, options: Conditions & Repeatable = {}): Promise<Written> {
     checkFields(options, [...CONDITIONS, ...REPEATABLE]);
-    return this.#transport.send(writeRequest("DELETE", key, options));
+    return this.#transport.send(combinable(key, writeRequest("DELETE", key, options), this.#transport));
   }
 
   /** Deletes all keys with a prefix, and returns their number. It is not atomic, and a second call deletes the rest. */
@@ -370,11 +370,8 @@ export class Dunlin {
   /** Returns the bytes of a value, or `null`. `fetch` decodes a `Content-Encoding`. The stream fails if its node does. */
   async getStream(key: string, options: Abortable = {}): Promise<ReadableStream<Uint8Array> | null> {
     checkFields(options, ["signal"]);
-    const { signal } = options;
     try {
-      const read = (reply: Reply) => reply.stream!;
-      const path = pathOf(key);
-      return await this.#transport.send({ method: "GET", path, effect: "none", isStream: true, signal, read });
+      return await download(this.#transport, key, options.signal);
     } catch (error) {
       if (isNotFound(error)) return null;
       throw error;
@@ -401,42 +398,19 @@ export class Dunlin {
 
   /** Changes the given settings of a prefix, and creates its namespace if necessary. */
   async setNamespace(prefix: string, changes: NamespaceChanges, options: NamespaceOptions = {}): Promise<void> {
-    return this.#transport.send(setNamespace(prefix, changes, options));
+    return this.#changeNamespace(setNamespace(prefix, changes, options));
   }
 
   /** Removes all settings of a prefix, but not its keys. */
   async deleteNamespace(prefix: string, options: NamespaceOptions = {}): Promise<void> {
-    return this.#transport.send(deleteNamespace(prefix, options));
+    return this.#changeNamespace(deleteNamespace(prefix, options));
+  }
+
+  #changeNamespace(request: Request<void>): Promise<void> {
+    return this.#transport.send(request).finally(() => this.#transport.nodes.strongKeys.expire());
   }
 }
 
 function isNotFound(error: unknown): boolean {
   return error instanceof DunlinError && error.code === "not_found" && !error.message.startsWith("no such endpoint");
-}
-
-function writeRequest(method: string, key: string, options: Attributes & Conditions & Repeatable): Request<Written> {
-  const { signal, idempotencyKey } = options;
-  const query = { ttl: ttlOf(options.ttl) };
-  const headers = headersOf(options);
-  const idempotency = options.ifMatch === undefined ? undefined : "automatic";
-  return {
-    method,
-    path: pathOf(key),
-    key,
-    query,
-    headers,
-    effect: "write",
-    idempotency,
-    idempotencyKey,
-    signal,
-    read: writtenOf,
-  };
-}
-
-function putRequest(key: string, value: unknown, options: Attributes & Conditions & Repeatable): Request<Written> {
-  const { body, contentType } = encode(value, options.contentType);
-  const request = writeRequest("PUT", key, options);
-  request.headers!["content-type"] = contentType;
-  request.body = body;
-  return request;
 }

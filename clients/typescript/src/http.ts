@@ -1,7 +1,11 @@
-// One HTTP exchange. `#exchange` is sockets.ts in Node.js, and fetch.ts elsewhere.
+// One HTTP exchange. `#exchange` is undici.ts in Node.js, and fetch.ts elsewhere.
 
 /** The longest pause within a response body. A watch has a heartbeat at least every 10 seconds. */
 export const MAX_SILENCE_MS = 15_000;
+/** How long a request that may take long waits before each probe of its node. */
+const PROBE_INTERVAL_MS = 2000;
+/** A browser has six connections to a node. If requests occupy all of them, a probe would only wait behind those. */
+const MAX_PROBED_REQUESTS = "XMLHttpRequest" in globalThis ? 5 : Infinity;
 export const TIMED_OUT = "the node has not responded in time";
 
 export interface Message {
@@ -15,6 +19,10 @@ export interface Message {
   /** How many milliseconds the headers of the response may take. */
   timeout: number;
   signal?: AbortSignal;
+  /** Probes the node of a request that may take long. */
+  isFrozen?: () => Promise<boolean>;
+  /** Whether the client does not know yet how long the name server takes. */
+  isFirstContact?: boolean;
 }
 
 export interface Reply {
@@ -31,6 +39,24 @@ export class NotSent extends Error {
   constructor(cause: unknown) {
     super(`${cause}`, { cause });
   }
+}
+
+let probedRequests = 0;
+
+/** Calls `timeOut` if the node of the request freezes before the returned function is called. */
+export function whileWaiting({ isFrozen }: Message, timeOut: () => void): () => void {
+  if (!isFrozen) return () => {};
+  let isWaiting = true;
+  const probe = async (): Promise<void> => {
+    if (probedRequests <= MAX_PROBED_REQUESTS && (await isFrozen()) && isWaiting) timeOut();
+  };
+  const timer = setInterval(probe, PROBE_INTERVAL_MS);
+  probedRequests += 1;
+  return () => {
+    if (isWaiting) probedRequests -= 1;
+    isWaiting = false;
+    clearInterval(timer);
+  };
 }
 
 /** Returns the pieces as one array with a buffer of its own. */

@@ -1,5 +1,5 @@
-import { BATCH_CONCURRENCY } from "./batch.js";
 import { checkWhere } from "./checks.js";
+import { BATCH_CONCURRENCY } from "./combiner.js";
 import { errorOf, OutcomeUnknownError, type Schemas } from "./errors.js";
 import type { Reply } from "./http.js";
 import { stringify } from "./json.js";

@@ -1,45 +1,32 @@
-// The parts of Node.js that connection.ts needs. The package compiles without its types, so that browsers can run the rest.
-
-declare module "node:buffer" {
-  export const Buffer: {
-    allocUnsafe(size: number): Uint8Array;
-    from(bytes: Uint8Array): Uint8Array;
-    byteLength(body: string | Uint8Array): number;
-  };
-}
+// The parts of Node.js and undici that undici.ts needs. The package compiles without their types, so that browsers can
+// run the rest.
 
 declare module "node:net" {
-  export interface Options {
-    host: string;
-    port: number;
-    onread: { buffer: Uint8Array; callback(size: number): void };
-  }
-  export interface Socket {
-    on(event: string, listener: (error?: unknown) => void): Socket;
-    setNoDelay(): Socket;
-    write(data: string | Uint8Array): void;
-    cork(): void;
-    uncork(): void;
-    ref(): void;
-    unref(): void;
-    destroy(): void;
-    readonly destroyed: boolean;
-    readonly writableLength: number;
-  }
-  export function connect(options: Options): Socket;
   export function isIP(host: string): number;
-}
-
-declare module "node:tls" {
-  import type { Options, Socket } from "node:net";
-  export function connect(options: Options & { servername?: string; ALPNProtocols: string[] }): Socket;
 }
 
 declare module "node:timers" {
   export interface Timeout {
-    unref(): Timeout;
+    refresh(): void;
   }
   export function setTimeout(callback: () => void, ms: number): Timeout;
   export function setImmediate(callback: () => void): void;
   export function clearTimeout(timer?: Timeout): void;
+}
+
+declare module "undici" {
+  export interface Handler {
+    /** Is called just before the request is written. */
+    onConnect(abort: (reason?: unknown) => void): void;
+    /** `headers` has names and values in turn. */
+    onHeaders(status: number, headers: { toString(): string }[]): boolean;
+    onData(piece: Uint8Array): boolean;
+    onComplete(): void;
+    onError(error: unknown): void;
+  }
+  export interface Dispatcher {
+    dispatch(options: object, handler: Handler): boolean;
+  }
+  export function getGlobalDispatcher(): Dispatcher;
+  export function fetch(url: string, init: RequestInit & { dispatcher: Dispatcher }): Promise<Response>;
 }

@@ -2,7 +2,7 @@
 
 import { exchange } from "#exchange";
 import { UnavailableError, WrongClusterError } from "./errors.js";
-import { isOk } from "./http.js";
+import { isOk, TIMED_OUT, type Message } from "./http.js";
 import { StrongKeys } from "./strong-keys.js";
 import { Semaphore } from "./waiting.js";
 
@@ -22,6 +22,7 @@ export class Nodes {
   /** When any node has last responded. */
   respondedAt = -Infinity;
   readonly #respondedAt = new Map<string, number>();
+  readonly #probes = new Map<string, Promise<string>>();
   #current = 0;
   #discovery?: Promise<void>;
   #check?: Promise<void>;
@@ -37,8 +38,8 @@ export class Nodes {
     return this.urls[this.#current];
   }
 
-  isSilent(url: string): boolean {
-    return performance.now() - (this.#respondedAt.get(url) ?? -Infinity) > PROBE_AFTER_MS;
+  isSilent(url: string, ms = PROBE_AFTER_MS): boolean {
+    return performance.now() - (this.#respondedAt.get(url) ?? -Infinity) > ms;
   }
 
   responded(url: string): void {
@@ -70,26 +71,30 @@ export class Nodes {
   async #discover(): Promise<void> {
     const shown = new Map<string, string>();
     let timer: ReturnType<typeof setTimeout> | undefined;
+    let lastCall: ReturnType<typeof setTimeout> | undefined;
     const id = await new Promise<string>((resolve, reject) => {
+      const decide = (failure?: unknown): void => {
+        const ids = [...shown.values()];
+        const count = (id: string): number => ids.filter((other) => other === id).length;
+        const chosen = ids.find((id) => count(id) === ids.length || count(id) > this.urls.length / 2);
+        const clusters = [...shown].map(([url, id]) => `${url} is in ${id}`).join(", ");
+        if (chosen !== undefined) resolve(chosen);
+        else if (ids.length === 0) reject(failure);
+        else reject(new WrongClusterError("wrong_cluster", `${clusters}: correct the URLs, or set clusterId`));
+      };
       const probes = this.urls.map(async (url) => {
-        shown.set(url, await this.probe(url));
+        shown.set(url, await this.#probe(url, { isFirstContact: true }));
+        if (this.clusterId !== undefined) return;
+        // The name server has responded, so the other URLs get only the usual time.
+        lastCall ??= setTimeout(decide, PROBE_TIMEOUT_MS);
         const ids = [...shown.values()];
         const leading = ids.find((id) => ids.filter((other) => other === id).length > this.urls.length / 2);
         if (leading === undefined) return;
         if (shown.has(this.current)) resolve(leading);
         else timer ??= setTimeout(resolve, FIRST_URL_GRACE_MS, leading);
       });
-      void Promise.allSettled(probes).then(([first]) => {
-        const ids = [...shown.values()];
-        const count = (id: string): number => ids.filter((other) => other === id).length;
-        const chosen = ids.find((id) => count(id) === ids.length || count(id) > this.urls.length / 2);
-        const clusters = [...shown].map(([url, id]) => `${url} is in ${id}`).join(", ");
-        if (chosen !== undefined) resolve(chosen);
-        else if (ids.length === 0 && first.status === "rejected") reject(first.reason);
-        else reject(new WrongClusterError("wrong_cluster", `${clusters}: correct the URLs, or set clusterId`));
-      });
-    });
-    clearTimeout(timer);
+      void Promise.allSettled(probes).then(([first]) => decide(first.status === "rejected" && first.reason));
+    }).finally(() => [timer, lastCall].forEach(clearTimeout));
     this.clusterId = id;
     while (shown.get(this.current) !== id) this.suspect(this.current);
   }
@@ -104,10 +109,35 @@ export class Nodes {
     }));
   }
 
-  /** Returns the cluster id of the node at `url`. */
-  async probe(url: string): Promise<string> {
+  /**
+   * Returns whether the node at `url` is silent for `timeout` while another one responds. If all are silent, the
+   * client's own link may be the cause.
+   */
+  async isFrozen(url: string, timeout: number): Promise<boolean> {
+    const others = this.urls.filter((other) => other !== url);
+    if (others.length === 0 || !this.isSilent(url)) return false;
     try {
-      const reply = await exchange({ url, path: "/livez", method: "GET", headers: {}, timeout: PROBE_TIMEOUT_MS });
+      await this.probe(url, timeout);
+      return false;
+    } catch (error) {
+      // A node that shuts down refuses new connections, but finishes its requests.
+      if (!(error as Error).message.endsWith(TIMED_OUT)) return false;
+    }
+    const hasOther = await Promise.any(others.map((other) => this.probe(other))).then(Boolean, () => false);
+    return hasOther && this.isSilent(url, timeout);
+  }
+
+  /** Returns the cluster id of the node at `url`. Concurrent calls share a request. */
+  probe(url: string, timeout = PROBE_TIMEOUT_MS): Promise<string> {
+    const probe = this.#probes.get(url) ?? this.#probe(url, { timeout }).finally(() => this.#probes.delete(url));
+    this.#probes.set(url, probe);
+    return probe;
+  }
+
+  async #probe(url: string, options: Partial<Message>): Promise<string> {
+    try {
+      const request = { url, path: "/livez", method: "GET", headers: {}, timeout: PROBE_TIMEOUT_MS };
+      const reply = await exchange({ ...request, ...options });
       const id = reply.header("dunlin-cluster");
       if (id === undefined || !isOk(reply) || reply.header("dunlin-context") !== undefined) {
         throw new Error(`the URL is not the root of a node's API (status ${reply.status})`);

@@ -1,46 +1,44 @@
-// Predicts whether a key is strong from the responses for similar keys. Only admins may list the namespaces.
+// Tells from `GET /cluster/namespaces` which keys are strong.
 
-/** Further folders are grouped by their first character, so that few writes need a request to find out. */
-const MAX_FOLDERS = 256;
-/** The client forgets all groups at this number. */
-const MAX_GROUPS = 4096;
-/** Matches up to the last separator before any digit. Digits are usually part of an id, and not of a namespace. */
-const FOLDER = /^[^0-9]*[/:]/;
+/** How long the client relies on a list of namespaces, unless a response contradicts it. */
+const MAX_AGE_MS = 10_000;
 
-/**
- * Groups keys by folder. A group with keys of both kinds is divided by the next character.
- * A wrong prediction is safe: the write has a needless idempotency key, or can end with an unknown outcome.
- */
+export interface NamespaceList {
+  /** The prefixes are percent-encoded. */
+  namespaces: { prefix: string; consistency?: string }[];
+}
+
+/** Takes keys as their paths, because a prefix can end within a character. */
 export class StrongKeys {
-  readonly #samples = new Map<string, { key: string; isStrong: boolean }>();
-  readonly #divided = new Set<string>();
+  #paths: string[] = [];
+  #expiresAt = -Infinity;
 
-  /** Returns whether a key is strong, or `undefined` if no similar key has had a response. */
-  predict(key: string): boolean | undefined {
-    return this.#samples.get(this.#group(key))?.isStrong;
+  /** Returns whether a key is strong, or `undefined` if the list must be fetched. */
+  includes(path: string): boolean | undefined {
+    return performance.now() < this.#expiresAt ? this.#lists(path) : undefined;
   }
 
-  record(key: string, isStrong: boolean): void {
-    if (this.#samples.size + this.#divided.size >= MAX_GROUPS) {
-      this.#samples.clear();
-      this.#divided.clear();
-    }
-    const group = this.#group(key);
-    const other = this.#samples.get(group);
-    if (other?.isStrong === isStrong) return;
-    if (other) {
-      for (let length = group.length; length <= key.length && other.key.startsWith(key.slice(0, length)); length++) {
-        this.#divided.add(key.slice(0, length));
-      }
-      this.#samples.set(this.#group(other.key), other);
-    }
-    this.#samples.set(this.#group(key), { key, isStrong });
+  update({ namespaces }: NamespaceList): void {
+    const strong = namespaces.filter(({ consistency }) => consistency === "strong");
+    this.#paths = strong.map(({ prefix }) => `/kv/${prefix.replace(/%..|./g, asInPath)}`);
+    this.#expiresAt = performance.now() + MAX_AGE_MS;
   }
 
-  #group(key: string): string {
-    let group = FOLDER.exec(key)?.[0] ?? "";
-    if (this.#samples.size >= MAX_FOLDERS && !this.#samples.has(group)) group = key.slice(0, 1);
-    while (this.#divided.has(group) && group !== key) group = key.slice(0, group.length + 1);
-    return group;
+  /** Takes the kind of a key from a response. */
+  observe(path: string, isStrong: boolean): void {
+    if (this.#lists(path) !== isStrong) this.expire();
   }
+
+  expire(): void {
+    this.#expiresAt = -Infinity;
+  }
+
+  #lists(path: string): boolean {
+    return this.#paths.some((start) => path.startsWith(start));
+  }
+}
+
+/** Encodes a character or an escaped byte as `encodeURIComponent` does. */
+function asInPath(byte: string): string {
+  return /^%[89a-f]/i.test(byte) ? byte.toUpperCase() : encodeURIComponent(decodeURIComponent(byte));
 }

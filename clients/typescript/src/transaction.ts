@@ -3,7 +3,7 @@ import { errorOf, type Schemas } from "./errors.js";
 import { stringify } from "./json.js";
 import type { Attributes, Expiry, Repeatable, Where } from "./options.js";
 import { readJson, type Transport } from "./transport.js";
-import { base64Of, encode, entryOf, exactInteger, serializable, ttlOf, type Entry, type Written } from "./values.js";
+import { base64Of, encode, entryOf, exactInteger, ttlOf, writtenOfResult, type Entry, type Written } from "./values.js";
 
 /**
  * A key without a value has revision 0. `value` is compared in its encoded form, byte by byte. `where` has the
@@ -61,6 +61,7 @@ export async function transact(
     body: stringify({ if: comparisons.map(comparisonOf), then: then.map(fieldsOf), else: otherwise.map(fieldsOf) }),
     effect: writes ? "write" : "none",
     idempotency: writes ? "automatic" : undefined,
+    accumulates: writes,
     idempotencyKey: options.idempotencyKey,
     signal: options.signal,
     read: readJson<Schemas["TxnResults"]>,
@@ -105,8 +106,5 @@ export function resultOf({ op, key }: Operation, result: Schemas["BatchResult"])
   if (result.problem) throw errorOf(result.problem);
   if (op === "increment") return BigInt(result.value!);
   if (op === "get" || op === "patch") return entryOf({ ...result, key });
-  return serializable({
-    context: result.context ?? "",
-    revision: result.revision === undefined ? undefined : BigInt(result.revision),
-  });
+  return writtenOfResult(result);
 }

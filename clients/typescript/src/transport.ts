@@ -1,12 +1,13 @@
 // Failover, retries and the cluster check.
 
-import { exchange } from "#exchange";
+import { exchange, MAY_RESEND, stream } from "#exchange";
+import { Combiner, type Result } from "./combiner.js";
 import { DunlinError, errorOf, OutcomeUnknownError, UnavailableError, WrongClusterError } from "./errors.js";
 import type { Problem } from "./errors.js";
-import { stream } from "./fetch.js";
 import { isOk, NotSent, textOf, type Message, type Reply } from "./http.js";
 import { parseResponse } from "./json.js";
 import type { Nodes } from "./nodes.js";
+import type { NamespaceList } from "./strong-keys.js";
 import { abortable, pause, type Semaphore } from "./waiting.js";
 
 const DEFAULT_TIMEOUT_MS = 2000;
@@ -15,8 +16,12 @@ const DEFAULT_RETRY_FOR_MS = 10_000;
 const GRACE_MS = 2000;
 /** The slowest upload that does not time out. */
 const MIN_UPLOAD_BYTES_PER_MS = 100;
+/** The node of a request that may take this much longer than a get is probed meanwhile. */
+const MAX_UNPROBED_EXTRA_MS = 100;
 /** How long the client relies on an idempotency key. The cluster remembers it for at least twice as long. */
 const MAX_REPEAT_MS = 300_000;
+/** Starts the idempotency keys that the client generates. It saves the node a check for reuse. */
+const AUTOMATIC = "auto:";
 const INITIAL_BACKOFF_MS = 50;
 const MAX_BACKOFF_MS = 1000;
 /** The longest `Retry-After` that the client honors. */
@@ -33,6 +38,8 @@ const OUTCOMES = [
 ];
 /** The statuses with which a proxy refuses to forward a request. */
 const PROXY_REFUSALS = [400, 401, 403, 405, 407, 413, 414, 421, 431];
+/** The statuses with which a proxy or a node withholds the list of namespaces. */
+const WITHHELD = [401, 403, 404, 405];
 
 export interface ClientOptions {
   /** A bearer token or a scoped token, or a function that returns the current one. */
@@ -56,8 +63,14 @@ export interface Request<T> {
   /** `automatic` sends a random idempotency key, unless the node refuses it. */
   idempotency?: "automatic";
   idempotencyKey?: string;
-  /** The key of a single write, which gets an automatic idempotency key if it is strong. */
-  key?: string;
+  /** Whether a second copy would have a further effect, as with an increment. In a browser, it gets a key if possible. */
+  accumulates?: boolean;
+  /** Whether the request is a write of the key in `path`, which gets an automatic idempotency key if that is strong. */
+  isOfKey?: boolean;
+  /** The same request as an operation of a batch, which it may share with concurrent calls. */
+  combined?: { key: string; operation(): string; read(result: Result): T };
+  /** Statuses that `read` takes from any server. */
+  accepts?: number[];
   /** How many timeouts the node may need in sequence. */
   rounds?: number;
   /** How many milliseconds the node waits on purpose. */
@@ -86,6 +99,8 @@ class NoResponse extends UnavailableError {}
 export class Transport {
   readonly #options: ClientOptions;
   readonly #maxFailures: number;
+  readonly #combiner: Combiner;
+  #namespaces?: Promise<void>;
 
   constructor(
     readonly nodes: Nodes,
@@ -94,6 +109,7 @@ export class Transport {
   ) {
     this.#options = options;
     this.#maxFailures = maxFailures;
+    this.#combiner = new Combiner(this.#timeout);
   }
 
   /** Returns a transport that gives up when each node has failed once. */
@@ -105,6 +121,31 @@ export class Transport {
     return this.#options.retryFor ?? DEFAULT_RETRY_FOR_MS;
   }
 
+  get #timeout(): number {
+    return this.#options.timeout ?? DEFAULT_TIMEOUT_MS;
+  }
+
+  /** Returns whether the key with this path is strong. Concurrent calls share the request for the namespaces. */
+  async isStrong(path: string, signal?: AbortSignal): Promise<boolean> {
+    const { strongKeys } = this.nodes;
+    const known = strongKeys.includes(path);
+    if (known !== undefined) return known;
+    signal?.throwIfAborted();
+    const read = (reply: Reply): void => {
+      // The write reports an invalid token itself.
+      if (reply.status !== 401) strongKeys.update(isOk(reply) ? readJson<NamespaceList>(reply) : { namespaces: [] });
+    };
+    const request = { method: "GET", path: "/cluster/namespaces", effect: "none", timeout: null, read } as const;
+    const fetched = (this.#namespaces ??= this.send({ ...request, accepts: WITHHELD }));
+    try {
+      await abortable(fetched, signal);
+    } finally {
+      if (signal?.aborted && this.#namespaces === fetched) this.nodes.suspect(this.nodes.current);
+      if (this.#namespaces === fetched) this.#namespaces = undefined;
+    }
+    return strongKeys.includes(path) ?? false;
+  }
+
   /** Tries the nodes in turn. A write is repeated only if it had no effect, or if the node applies it only once. */
   async send<T>(request: Request<T>): Promise<T> {
     const { signal, effect } = request;
@@ -112,8 +153,11 @@ export class Transport {
     const retryFor = request.retryFor ?? this.retryFor;
     let lastStart = performance.now() + retryFor;
     const isAutomatic = request.idempotencyKey === undefined;
-    let key = request.idempotencyKey ?? (request.idempotency === "automatic" ? automaticKey() : undefined);
-    let undecided = key === undefined ? request.key : undefined;
+    const needsKey = MAY_RESEND && request.accumulates;
+    let key = request.idempotencyKey ?? (request.idempotency === "automatic" || needsKey ? automaticKey() : undefined);
+    if (key === undefined && request.isOfKey) {
+      if (nodes.strongKeys.includes(request.path) ?? (await this.isStrong(request.path, signal))) key = automaticKey();
+    }
     const { limit = nodes.requests } = request;
     let firstSentAt = 0;
     let doubt: DunlinError | undefined;
@@ -135,11 +179,6 @@ export class Transport {
         if (limit && !limit.tryAcquire()) lastStart = await this.#awaitPermit(limit, lastStart, retryFor, signal);
         hasPermit = true;
         url = request.url ?? nodes.current;
-        if (undecided !== undefined) {
-          const isStrong = nodes.strongKeys.predict(undecided) ?? (await this.#isStrong(url, request, common));
-          if (isStrong) key = automaticKey();
-          undecided = undefined;
-        }
         // A browser cannot tell a refused connection from a lost response, and no client can detect a frozen node.
         if (effect === "write" && key === undefined && nodes.isSilent(url)) await abortable(nodes.probe(url), signal);
         signal?.throwIfAborted();
@@ -147,7 +186,10 @@ export class Transport {
         if (!doubt) firstSentAt = Date.now();
         else if (Math.abs(Date.now() - firstSentAt) > MAX_REPEAT_MS) throw new Error("it is too late for a repeat");
         if (key !== undefined) addHeader(headers, "idempotency-key", key);
-        return await this.#attempt(url, request, Object.assign(headers, common));
+        Object.assign(headers, common);
+        // A batch has only one idempotency key, so a write with its own could not be repeated without the others.
+        const isCombined = request.combined !== undefined && key === undefined && failures === 0;
+        return await (isCombined ? this.#combine(url, request, headers, common) : this.#attempt(url, request, headers));
       } catch (error) {
         failure = error;
       } finally {
@@ -158,7 +200,8 @@ export class Transport {
         const status = failure.problem?.status ?? 0;
         if (key !== undefined && OUTCOMES.includes(failure.code)) throw failure;
         if (isAutomatic && key !== undefined && !doubt && failure.problem?.parameter === "Idempotency-Key") {
-          key = undefined;
+          // A counter takes only a key without the prefix, because the key makes it need a majority.
+          key = needsKey && key.startsWith(AUTOMATIC) ? key.slice(AUTOMATIC.length) : undefined;
           continue;
         }
         const isUnknown = failure instanceof NoResponse || isOutcomeUnknown(status);
@@ -196,7 +239,7 @@ export class Transport {
     const queuedAt = performance.now();
     await limit.wait(signal);
     const now = performance.now();
-    const patience = Math.max(retryFor, (this.#options.timeout ?? DEFAULT_TIMEOUT_MS) + GRACE_MS);
+    const patience = Math.max(retryFor, this.#timeout + GRACE_MS);
     if (now < Math.max(queuedAt, nodes.respondedAt) + patience) {
       return lastStart + Math.max(0, nodes.respondedAt - queuedAt);
     }
@@ -212,30 +255,47 @@ export class Transport {
     return headers;
   }
 
-  /** Asks with a read that needs no quorum and returns no value. A strong key refuses its parameters. */
-  async #isStrong(url: string, write: Request<unknown>, headers: Record<string, string>): Promise<boolean> {
-    const query = { r: "1", sloppy: "true" };
-    const question = { method: "GET", path: write.path, query, effect: "none", signal: write.signal } as const;
-    let isStrong = false;
+  async #combine<T>(
+    url: string,
+    request: Request<T>,
+    headers: Record<string, string>,
+    common: Record<string, string>,
+  ): Promise<T> {
+    const { key, operation, read } = request.combined!;
     try {
-      await this.#attempt(url, { ...question, read() {} }, { ...headers, "if-none-match": "*" });
-    } catch (error) {
-      // The write has not been sent, so its outcome is known.
-      if (error instanceof NoResponse)
-        throw new UnavailableError(error.code, error.message, undefined, { cause: error });
-      if (!(error instanceof DunlinError) || !error.problem) throw error;
-      if (error.problem.status === 503 || error instanceof WrongClusterError) throw error;
-      isStrong = error.problem.parameter !== undefined && error.message.includes("strong key");
-      // The write reports any other error itself.
-      if (!isStrong && error.code !== "not_found") return false;
+      return await this.#combiner.send(`${url} ${common.authorization}`, {
+        key,
+        operation,
+        read,
+        isRead: request.effect === "none",
+        signal: request.signal,
+        sendAlone: () => this.#attempt(url, request, headers),
+        sendBatch: (operations, signal) => this.#attemptBatch(url, operations, common, signal),
+      });
+    } catch (cause) {
+      throw cause instanceof DunlinError && cause !== request.signal?.reason ? cause : failureOf(url, cause);
     }
-    this.nodes.strongKeys.record(write.key!, isStrong);
-    return isStrong;
+  }
+
+  /** Returns `undefined` if the batch has been refused for a reason that its operations may not share. */
+  async #attemptBatch(url: string, operations: string[], headers: Record<string, string>, signal: AbortSignal) {
+    const read = (reply: Reply): Result[] => {
+      const { results } = readJson<{ results: Result[] }>(reply);
+      if (results.length !== operations.length) throw new Error("the response lacks some results");
+      return results;
+    };
+    const body = `{"ops":[${operations.join()}]}`;
+    try {
+      return await this.#attempt(url, { method: "POST", path: "/batch", body, effect: "write", signal, read }, headers);
+    } catch (error) {
+      if (error instanceof UnavailableError || ((error as DunlinError).problem?.status ?? 0) >= 500) throw error;
+      return undefined;
+    }
   }
 
   async #attempt<T>(url: string, request: Request<T>, headers: Record<string, string>): Promise<T> {
     const { method, body, signal } = request;
-    const timeout = request.timeout ?? this.#options.timeout ?? DEFAULT_TIMEOUT_MS;
+    const timeout = request.timeout ?? this.#timeout;
     const pairs = queryString(request.query);
     const query = request.timeout === null ? pairs.slice(0, -1) : `${pairs}timeout=${Number(timeout)}ms`;
     const uploading = Math.floor((body?.length ?? 0) / MIN_UPLOAD_BYTES_PER_MS);
@@ -248,18 +308,18 @@ export class Transport {
       timeout: timeout * (request.rounds ?? 1) + GRACE_MS + uploading + (request.wait ?? 0),
       signal,
     };
+    if (method === "GET" || message.timeout > this.#timeout + GRACE_MS + MAX_UNPROBED_EXTRA_MS) {
+      message.isFrozen = () => this.nodes.isFrozen(url, this.#timeout);
+    }
     try {
       const reply = await (request.isStream ? stream(message, () => this.nodes.failed(url)) : exchange(message));
-      this.#check(url, reply);
-      if (request.key !== undefined) {
-        this.nodes.strongKeys.record(request.key, reply.header("dunlin-consistency") === "strong");
-      }
+      if (!request.accepts?.includes(reply.status)) this.#check(url, reply);
+      if (request.isOfKey) this.nodes.strongKeys.observe(request.path, reply.header("dunlin-consistency") === "strong");
       return request.read(reply);
     } catch (cause) {
-      if (cause instanceof DunlinError && cause.code !== "unreachable") throw cause;
-      const Failure = cause instanceof NotSent ? UnavailableError : NoResponse;
-      const reason = cause instanceof NotSent ? cause.message : cause;
-      throw new Failure("unreachable", `the request to ${url} has failed: ${reason}`, undefined, { cause });
+      throw cause instanceof DunlinError && cause.code !== "unreachable" && cause !== signal?.reason
+        ? cause
+        : failureOf(url, cause);
     }
   }
 
@@ -285,6 +345,12 @@ export class Transport {
     if (PROXY_REFUSALS.includes(status)) throw new DunlinError("misdirected", message);
     throw withRetryAfter(new NoResponse("misdirected", message), reply);
   }
+}
+
+function failureOf(url: string, cause: unknown): UnavailableError {
+  const Failure = cause instanceof NotSent ? UnavailableError : NoResponse;
+  const reason = cause instanceof NotSent ? cause.message : cause;
+  return new Failure("unreachable", `the request to ${url} has failed: ${reason}`, undefined, { cause });
 }
 
 function headersOf(request: Request<unknown>): Record<string, string> {
@@ -333,10 +399,10 @@ function finalError(cause: unknown, doubt?: DunlinError): unknown {
   return new OutcomeUnknownError("outcome_unknown", message, doubt.problem, { cause });
 }
 
-/** The prefix saves the node a check for reuse. `crypto.randomUUID` is absent on pages without HTTPS. */
+/** `crypto.randomUUID` is absent on pages without HTTPS. */
 function automaticKey(): string {
   const bytes = crypto.getRandomValues(new Uint8Array(16));
-  return `auto:${Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
+  return `${AUTOMATIC}${Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
 }
 
 /** Ends each pair with `&`. */

@@ -208,6 +208,10 @@ export function writtenOf(reply: Reply): Written {
   return serializable({ context, revision: revision === undefined ? undefined : BigInt(revision) });
 }
 
+export function writtenOfResult({ context = "", revision }: Schemas["BatchResult"]): Written {
+  return serializable({ context, revision: revision === undefined ? undefined : BigInt(revision) });
+}
+
 const TO_JSON = {
   value(this: object): unknown {
     const replacer = (_: string, value: unknown) => (typeof value === "bigint" ? String(value) : value);
