@@ -170,7 +170,8 @@ def test_batch_returns_a_result_per_operation(db: Any, key: str, monkeypatch: py
             Get(key + "/siblings"),
             Put(key, "2", only_if=Condition.ABSENT),
             Put("x" * 1025, ""),
-        ]
+        ],
+        return_exceptions=True,
     )
     assert first.created
     assert first.expires_at
@@ -201,7 +202,8 @@ def test_invalid_requests_raise_specific_errors(db: Any, key: str) -> None:
     for kind, request in requests:
         with pytest.raises(kind):
             request()
-    assert isinstance(db.batch([Put(key, b"x" * ((1 << 20) + 1))])[0], errors.ValueTooLarge)
+    [too_large] = db.batch([Put(key, b"x" * ((1 << 20) + 1))], return_exceptions=True)
+    assert isinstance(too_large, errors.ValueTooLarge)
     assert not db.get(key)
 
 
@@ -280,7 +282,8 @@ def test_state_of_an_absent_key_requires_absence(db: Any, key: str, kind: str) -
         with pytest.raises(errors.PreconditionFailed):
             db.put(key, "second", only_if=absent)
         db.delete(key)
-        first, second = db.batch([Put(key, "first", only_if=absent), Put(key, "second", only_if=absent)])
+        puts = [Put(key, "first", only_if=absent), Put(key, "second", only_if=absent)]
+        first, second = db.batch(puts, return_exceptions=True)
         assert first.created
         assert isinstance(second, errors.PreconditionFailed)
         db.delete(key)

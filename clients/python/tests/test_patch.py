@@ -23,7 +23,8 @@ def test_patch_returns_the_new_value_or_raises(db: Any, key: str, prefix: str) -
     assert (entry.text, entry.only.expires_at) == ('{"a":1.10,"c":[1]}', first.expires_at)
     with pytest.raises(errors.PatchTestFailed):
         db.patch(key, [{"op": "test", "path": "/a", "value": 2}])
-    stale, patched = db.batch([Patch(key, {}, only_if=first), Patch(key, '{"c": 2.50}', "none", entry)])
+    patches = [Patch(key, {}, only_if=first), Patch(key, '{"c": 2.50}', "none", entry)]
+    stale, patched = db.batch(patches, return_exceptions=True)
     assert isinstance(stale, errors.PreconditionFailed)
     assert (patched.text, patched.only.expires_at) == ('{"a":1.10,"c":2.50}', None)
 

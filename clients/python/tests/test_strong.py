@@ -325,7 +325,7 @@ def test_quorum_above_a_majority_is_refused(db: Client, key: str, quorum: int | 
     ):
         with pytest.raises(errors.ParameterInvalid, match=r"with_options\(r=None\)"):
             read()
-    results: Any = writer.batch([Put(key, "1"), Put("eventual/" + key, ""), Get(key)])
+    results: Any = writer.batch([Put(key, "1"), Put("eventual/" + key, ""), Get(key)], return_exceptions=True)
     assert isinstance(results[0], errors.ParameterInvalid)
     assert (results[1].acks, results[2].text) == (3, "0")
     with writer.lock(key + "/lock"):

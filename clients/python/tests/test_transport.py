@@ -10,6 +10,7 @@ import sys
 import threading
 import time
 import tracemalloc
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
@@ -85,6 +86,70 @@ def test_connection_that_the_server_has_closed_is_not_used(connect):
         while closed.acquire(timeout=0.2):
             pass
         assert db.with_options(retry_for=0).get("k").text == "ok"
+
+
+def test_write_whose_reused_connection_breaks_is_not_sent_again(connect):
+    writes = []
+
+    def serve(connection):
+        with connection:
+            while request := connection.recv(1 << 16):
+                if request.startswith((b"PUT", b"DELETE")):
+                    writes.append(request)
+                    return
+                connection.sendall(HEAD + b"content-length: 2\r\n\r\n{}")
+
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as threads:
+        db = connect(f"http://127.0.0.1:{listener.getsockname()[1]}")
+        for count, write in enumerate([lambda: db.put("k", ""), lambda: db.delete("k")], start=1):
+            threads.submit(lambda: serve(listener.accept()[0]))
+            with pytest.raises(errors.OutcomeUnknown):
+                write()
+            listener.setblocking(False)
+            with pytest.raises(BlockingIOError):
+                listener.accept()
+            listener.setblocking(True)
+            assert len(writes) == count
+
+
+def test_asyncio_waits_for_a_slow_name_server_and_tries_each_address(cluster, key, monkeypatch):
+    def resolve(_, port, *arguments):
+        time.sleep(2.2)
+        # The nodes do not listen on the first address.
+        return [found for host in ("127.0.0.2", "127.0.0.1") for found in lookup(host, port, *arguments)]
+
+    async def run():
+        is_over = threading.Event()
+        loop = asyncio.get_running_loop()
+        loop.set_default_executor(ThreadPoolExecutor(1))
+        loop.run_in_executor(None, is_over.wait)
+        try:
+            async with AsyncClient(cluster.urls[0].replace("127.0.0.1", "localhost")) as db:
+                return await asyncio.wait_for(db.put(key, ""), TIMEOUT_SECONDS)
+        finally:
+            is_over.set()
+
+    lookup = socket.getaddrinfo
+    monkeypatch.setattr(socket, "getaddrinfo", resolve)
+    assert asyncio.run(run()).created
+
+
+def test_only_the_asyncio_client_imports_aiohttp_and_a_child_leaves_its_connections_open(cluster):
+    script = """if True:
+        import asyncio, os, sys, dunlin
+        dunlin.Client(sys.argv[1]).get("k")
+        assert "aiohttp" not in sys.modules
+        db, loop = dunlin.AsyncClient(sys.argv[1], options=dunlin.Options(retry_for=0)), asyncio.new_event_loop()
+        loop.run_until_complete(db.put("forked", ""))
+        if os.fork() == 0:
+            sys.exit()
+        os.wait()
+        loop.run_until_complete(db.put("forked", ""))
+        loop.run_until_complete(db.close())
+    """
+    command = [sys.executable, "-c", script, cluster.urls[0]]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
+    assert (result.returncode, result.stderr) == (0, "")
 
 
 def test_calls_wait_for_a_connection_while_the_cluster_serves_others(cluster, key):

@@ -69,7 +69,8 @@ def test_applied_write_without_a_response_has_an_unknown_outcome(connect: Any, c
         with pytest.raises(errors.OutcomeUnknown):
             db.update(key, add_one)
         assert db.get(key).text == "1"
-        assert isinstance(db.batch([Put(key + "/new", "", only_if=Condition.ABSENT)])[0], errors.OutcomeUnknown)
+        [result] = db.batch([Put(key + "/new", "", only_if=Condition.ABSENT)], return_exceptions=True)
+        assert isinstance(result, errors.OutcomeUnknown)
         with pytest.raises(errors.OutcomeUnknown):
             db.txn([Compare("strong/" + key, exists=False)], [Put("strong/" + key, "")])
 

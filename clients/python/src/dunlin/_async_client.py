@@ -7,15 +7,16 @@ import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from functools import partial
 from types import EllipsisType
 from typing import Any, BinaryIO, Literal, TypeVar, cast, overload
 
 from ._blocks import check_finished
 from ._changes import Change, ChangePage, ChangeReader, Since
-from ._concurrency import AsyncSession, AsyncSessions, PoolSettings
+from ._concurrency import AsyncSession, AsyncSessions
 from ._connection import GRACE_SECONDS, POLL_SECONDS, Connection
 from ._delivery import Attempt, ConnectionFailure, Outcome, Steps
-from ._http import TransportError
+from ._http import PoolSettings, Received, TransportError
 from ._large import Download, Uploads, write_all
 from ._listing import Listing, OnSkipped, Where
 from ._lock import Lock
@@ -292,13 +293,16 @@ class AsyncClient(Connection):
         """Reads a key. If it has several values, first replaces them with the result of `merge`, as `update` does."""
         return await self._run(Update(self._operations, key).resolve(merge))
 
-    async def batch(self, operations: Iterable[Operation]) -> Sequence[Result]:
+    async def batch(self, operations: Iterable[Operation], *, return_exceptions: bool = False) -> Sequence[Result]:
         """Runs many operations in few requests and returns their results in order.
 
-        The result of a failed operation is its error, which is not raised. Operations on the same key run in order.
-        A batch is not atomic. In a transaction, it raises the first error other than a false condition.
+        Operations on the same key run in order, and each is retried like a single call. If one fails, the batch raises
+        its error. A batch is not atomic, so that error is the cause of an `OutcomeUnknown` if another operation may
+        have written. In a transaction, a false condition is returned as a result, and all other errors are raised.
+
+        return_exceptions: runs all operations, and returns the error of each failed one as its result.
         """
-        return await self._run(self._operations.batch([*operations]))
+        return await self._run(self._operations.batch([*operations], return_exceptions=return_exceptions))
 
     async def txn(
         self,
@@ -494,20 +498,20 @@ class AsyncClient(Connection):
             if refusal := await self._refusal(watch.attempt, session):
                 watch.ended(refusal)
                 continue
-            http = session.pool.take(watch.attempt.url)
+            call, stream = self._call(watch.attempt), None
             try:
-                reply = await http.send(self._message(watch.attempt))
-                while reply.status != 200 and not reply.is_complete:
-                    await http.receive()
-                outcome = self._outcome(watch.attempt, reply, b"" if reply.status == 200 else reply.take())
-                if isinstance(outcome, ConnectionFailure) or reply.status != 200:
+                stream = await session.http.open(call, partial(self._is_frozen, watch.attempt.url))
+                body = b""
+                while stream.status != 200 and (piece := await stream.read()):
+                    body += piece
+                outcome = self._outcome(watch.attempt, Received(stream.status, stream.headers, body))
+                if isinstance(outcome, ConnectionFailure) or stream.status != 200:
+                    session.http.distrust(call)
                     watch.ended(outcome)
                     continue
                 watch.connected()
-                while reply.pieces or not reply.is_complete:
-                    if not reply.pieces:
-                        await http.receive()
-                    for event in watch.receive(reply.take()):
+                while piece := await stream.read():
+                    for event in watch.receive(piece):
                         yield event
                     # After a fork, the rest of the stream belongs to the parent.
                     if await self._sessions.current() is not session or await self._refusal(watch.attempt, session):
@@ -518,7 +522,8 @@ class AsyncClient(Connection):
             except TransportError as error:
                 watch.ended(ConnectionFailure(error.sent, str(error)))
             finally:
-                http.close()
+                if stream is not None:
+                    await stream.close()
 
     async def changes(
         self,
@@ -763,30 +768,39 @@ class AsyncClient(Connection):
         if attempt.url not in self._identity.trusted and (refusal := await self._refusal(attempt, session)):
             return refusal
         if not is_limited or (limit := session.request_limit()) is None:
-            return await self._exchange(attempt, session)
+            return await self._dispatch(attempt, session)
         queued_at = time.monotonic()
         async with limit:
             # The time behind other requests does not count while the cluster serves those.
             waited = time.monotonic() - max(queued_at, self._operations.nodes.responded_at)
             if waited > attempt.request.timeout + GRACE_SECONDS:
                 return ConnectionFailure(sent=False, reason="the client has reached max_connections")
-            return await self._exchange(attempt, session)
+            return await self._dispatch(attempt, session)
 
-    async def _exchange(self, attempt: Attempt, session: AsyncSession) -> Outcome:
-        http = session.pool.take(attempt.url)
+    async def _dispatch(self, attempt: Attempt, session: AsyncSession) -> Outcome:
+        request, exchange = attempt.request, partial(self._exchange, session)
         try:
-            reply = await http.send(self._message(attempt))
-            while not reply.is_complete:
-                await http.receive()
-            outcome = self._outcome(attempt, reply, reply.take())
-        except TransportError as error:
-            outcome = ConnectionFailure(error.sent, str(error))
+            # A batch has only one idempotency key, so a write with its own could not be repeated without the others.
+            if request.is_combinable and request.idempotency_key is None:
+                return await session.combined(attempt, exchange)
+            return await (session.shared(attempt, exchange) if request.is_shared else exchange(attempt))
         except BaseException:
-            http.close()
-            self._operations.nodes.interrupted(attempt.url)
+            # A probe is interrupted whenever the request that it guards has ended.
+            if request.is_checked:
+                self._operations.nodes.interrupted(attempt.url)
             raise
+
+    async def _exchange(self, session: AsyncSession, attempt: Attempt) -> Outcome:
+        call = self._call(attempt)
+        is_frozen = partial(self._is_frozen, attempt.url) if self._may_take_long(attempt.request) else None
+        try:
+            outcome = self._outcome(attempt, await session.http.exchange(call, is_frozen))
+        except TransportError as error:
+            return ConnectionFailure(error.sent, str(error))
         if isinstance(outcome, ConnectionFailure):
-            http.close()
-        else:
-            session.pool.put(attempt.url, http)
+            session.http.distrust(call)
         return outcome
+
+    async def _is_frozen(self, url: str) -> bool:
+        # A request can still be in progress after `close`, which refuses probes.
+        return not self._sessions.is_closed() and await self._drive(self._probe(url), is_limited=False)

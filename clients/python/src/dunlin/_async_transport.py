@@ -1,178 +1,274 @@
-"""One connection of an event loop. It has the methods of `Transport`."""
+"""The requests of one event loop, on aiohttp. It has the methods of `Http`. Only `AsyncClient` imports this module."""
 
 from __future__ import annotations
 
 import asyncio
 import math
-import ssl
+import os
+import socket
 import time
-from collections.abc import Callable
-from typing import cast
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from functools import lru_cache
+from typing import Any, TypeVar
+from weakref import WeakSet
 
-from ._http import CONNECT_SECONDS, IDLE_SECONDS, READ_BYTES, Message, Reply, Server, TransportError, poller
-from ._process import current_process
+import aiohttp
+from aiohttp.abc import AbstractResolver, ResolveResult
+from aiohttp.http import HttpProcessingError
+from yarl import URL
 
-MAX_UNREAD_PIECES = 16
-"""Reading pauses at this many pieces of a body that nobody waits for, as when the loop of a watch is slow."""
+from ._http import (
+    CHECK_SECONDS,
+    CONNECT_SECONDS,
+    FROZEN,
+    IDLE_SECONDS,
+    MAX_HEAD_BYTES,
+    PIECE_BYTES,
+    Call,
+    PoolSettings,
+    Received,
+    TransportError,
+)
+
+MAX_HEADERS = 2200
+"""Each metadata field is a response header, and a value from release 0.3.0 can have about 2,100 of them."""
+
+MAX_LOOKUPS = 32
+"""Concurrent lookups of names. aiohttp makes one at a time for each URL."""
+
+UNATTENDED_SECONDS = 0.05
+"""After a pause this long, a write first lets the loop notice the connections that have been closed."""
+
+NOT_SENT = (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError, aiohttp.InvalidURL)
+FAILURES = (aiohttp.ClientError, HttpProcessingError, asyncio.TimeoutError, OSError)
+
+T = TypeVar("T")
+IsFrozen = Callable[[], Awaitable[bool]]
 
 
-class AsyncTransport(asyncio.BufferedProtocol):
-    """Sends one request at a time to one server. It connects for the first one."""
+class Resolver(AbstractResolver):
+    """Looks up names in its own threads, because the program may keep the loop's default executor busy."""
 
-    _is_readable: Callable[[], object]
+    def __init__(self) -> None:
+        self._threads = ThreadPoolExecutor(MAX_LOOKUPS, "dunlin-resolver")
 
-    def __init__(self, tls: ssl.SSLContext) -> None:
-        self._tls = tls
-        self._loop = asyncio.get_running_loop()
-        self._process = current_process()
-        self._buffer = memoryview(bytearray(READ_BYTES))
-        self._stream: asyncio.Transport | None = None
-        self._reply = Reply()
-        self._progress: asyncio.Future[None] | None = None
-        self._timer: asyncio.TimerHandle | None = None
-        self._deadline = math.inf
-        self._read_timeout = 0.0
-        self._used_at = -math.inf
-        self._failure: str | None = None
-        self._can_write = True
-        self._is_paused = False
+    async def resolve(
+        self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
+    ) -> list[ResolveResult]:
+        lookup = self._threads.submit(socket.getaddrinfo, host, port, family, socket.SOCK_STREAM)
+        return [
+            {"hostname": host, "host": str(address[0]), "port": port, "family": found, "proto": protocol, "flags": 0}
+            for found, _, protocol, _, address in await asyncio.wrap_future(lookup)
+        ]
 
-    def is_reusable(self) -> bool:
-        if self._failure is not None or not self._reply.keeps_connection:
-            return False
-        # A loop that was blocked or not running has not noticed the end of the connection yet.
-        return time.monotonic() < self._used_at + IDLE_SECONDS and not self._is_readable()
+    async def close(self) -> None:
+        self._threads.shutdown(wait=False)
 
-    async def send(self, message: Message) -> Reply:
-        reply = self._reply
-        reply.expect(message)
-        stream = self._stream or await self._connect(message.server)
-        if self._failure is not None:
-            raise TransportError(self._failure, sent=False)
-        self._used_at = time.monotonic()
-        self._read_timeout = message.read_timeout
-        for piece in message.pieces:
-            while not self._can_write and not reply.status:
-                await self._wait(message.write_timeout)
-            if reply.status:
-                # The server has refused the request without reading all of it.
-                reply.keeps_connection = False
-                break
-            stream.write(piece)
-            if stream.is_closing():
-                break
-        while not reply.status:
-            await self._wait(message.read_timeout)
-        return reply
 
-    async def receive(self) -> None:
-        await self._wait(self._read_timeout)
+class Connector(aiohttp.TCPConnector):
+    def leave_to_parent(self) -> None:
+        """Keeps a child from closing sockets, which would remove them from the selector that its parent uses too."""
+        self._closed = True
 
-    def close(self) -> None:
-        """The descriptor closes in the next turn of the loop."""
-        # A child would remove the socket from the selector that it shares with its parent.
-        if self._process == current_process():
-            self._fail("the connection has been closed")
 
-    async def _connect(self, server: Server) -> asyncio.Transport:
-        tls = self._tls if server.is_tls else None
-        connecting = self._loop.create_task(
-            self._loop.create_connection(lambda: self, server.host, server.port, ssl=tls)
+_connectors: WeakSet[Connector] = WeakSet()
+
+
+def _leave_connectors_to_parent() -> None:
+    for connector in _connectors:
+        connector.leave_to_parent()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_leave_connectors_to_parent)
+
+
+class AsyncHttp:
+    """The connections of one event loop."""
+
+    def __init__(self, settings: PoolSettings) -> None:
+        self._resolver = Resolver()
+        connector = Connector(ssl=settings.tls, limit=0, keepalive_timeout=IDLE_SECONDS, resolver=self._resolver)
+        _connectors.add(connector)
+        self._session = aiohttp.ClientSession(
+            connector=connector,
+            cookie_jar=aiohttp.DummyCookieJar(),
+            # Without Accept-Encoding, proxies do not compress, so a response has the stored bytes.
+            skip_auto_headers=("accept", "accept-encoding", "content-type"),
+            auto_decompress=False,
+            max_field_size=MAX_HEAD_BYTES,
+            max_headers=MAX_HEADERS,
         )
-        # Without this, the loop would log a failure that coincides with a cancellation.
-        connecting.add_done_callback(lambda task: task.cancelled() or task.exception())
+        self._distrusted: set[str] = set()
+        self._used_at = -math.inf
+        self._users = 0
+        self._is_closing = False
+
+    async def exchange(self, call: Call, is_frozen: IsFrozen | None) -> Received:
+        self._users += 1
         try:
-            # Before Python 3.12, `wait_for` loses a cancellation that arrives at the end of connecting.
-            await asyncio.wait([connecting], timeout=CONNECT_SECONDS)
+            response = await self._send(call, is_frozen)
+            try:
+                is_quick = is_frozen is None or response.content.is_eof()
+                body = await (response.read() if is_quick else _watched(response.read(), is_frozen))
+            except BaseException:
+                response.close()
+                raise
+            self._used_at = time.monotonic()
+            return Received(response.status, _headers_of(response), body)
+        except FAILURES as error:
+            raise _failure(error) from error
         finally:
-            has_timed_out = connecting.cancel()
-        if has_timed_out:
-            raise TransportError("timed out", sent=False)
+            await self._leave()
+
+    async def open(self, call: Call, is_frozen: IsFrozen | None) -> AsyncStream:
+        self._users += 1
         try:
-            return connecting.result()[0]
-        except OSError as error:
-            raise TransportError(error, sent=False) from error
+            with _as_transport_error():
+                return AsyncStream(await self._send(call, is_frozen), is_frozen, self._leave)
+        except BaseException:
+            await self._leave()
+            raise
 
-    def _wait(self, timeout: float) -> asyncio.Future[None]:
-        """Returns a future that ends when bytes have been received or sent, or the connection has failed."""
-        if self._failure is not None:
-            raise TransportError(self._failure)
-        if self._is_paused and self._stream is not None:
-            self._is_paused = False
-            self._stream.resume_reading()
-        self._progress = self._loop.create_future()
-        self._deadline = self._loop.time() + timeout
-        # One timer serves many requests, because starting and canceling a timer costs as much as parsing a response.
-        if self._timer is None or self._timer.when() > self._deadline:
-            self._start_timer()
-        return self._progress
+    def distrust(self, call: Call) -> None:
+        self._distrusted.add(call.server.origin)
 
-    def _start_timer(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-        self._timer = self._loop.call_at(self._deadline, self._check_deadline)
+    async def close(self) -> None:
+        """Closes the connections once the requests in progress have ended."""
+        self._is_closing = True
+        if not self._users:
+            await self._session.close()
+            await self._resolver.close()
 
-    def _check_deadline(self) -> None:
-        self._timer = None
-        if self._progress is None:
-            return
-        if self._loop.time() < self._deadline:
-            self._start_timer()
-        else:
-            self._fail("timed out")
+    async def _leave(self) -> None:
+        self._users -= 1
+        if self._is_closing:
+            await self.close()
 
-    def _wake(self) -> None:
-        if self._progress is not None and not self._progress.done():
-            self._progress.set_result(None)
-        self._progress = None
+    async def _send(self, call: Call, is_frozen: IsFrozen | None) -> aiohttp.ClientResponse:
+        origin, is_read = call.server.origin, call.method in ("GET", "HEAD")
+        if not is_read and time.monotonic() > self._used_at + UNATTENDED_SECONDS:
+            # The first turn of the loop polls the sockets only after it has resumed this task.
+            await asyncio.sleep(0)
+            await asyncio.sleep(0)
+        if origin in self._distrusted:
+            self._distrusted.discard(origin)
+            call.headers["connection"] = "close"
+        upload = Upload(call) if len(call.body) > PIECE_BYTES else None
+        request = self._session.request(
+            call.method,
+            URL(origin + call.path, encoded=True),
+            headers=call.headers,
+            data=upload.pieces() if upload else call.body or None,
+            timeout=_timeouts(call.read_timeout),
+            allow_redirects=False,
+            middlewares=(_without_repeat,) if call.method in ("PUT", "DELETE") else None,
+        )
+        return await (request if is_frozen is None and upload is None else _watched(request, is_frozen, upload))
 
-    def _fail(self, reason: str) -> None:
-        self._failure = self._failure or reason
-        self._reply.close()
-        if self._timer is not None:
-            self._timer.cancel()
-        if self._stream is not None:
-            self._stream.abort()
-            self._stream = None
-        self._wake()
 
-    def _feed(self, data: bytes | memoryview) -> None:
-        # Without its parser, the reply would take late bytes for the end of a complete body.
-        if self._failure is not None:
-            return
-        try:
-            self._reply.feed(data)
-        except TransportError as error:
-            self._fail(str(error))
+class AsyncStream:
+    """A response whose body is read in pieces."""
 
-    # The event loop calls the remaining methods.
+    def __init__(
+        self, response: aiohttp.ClientResponse, is_frozen: IsFrozen | None, leave: Callable[[], Awaitable[None]]
+    ) -> None:
+        self._response, self._is_frozen, self._leave = response, is_frozen, leave
+        self.status = response.status
+        self.headers = _headers_of(response)
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._stream = cast(asyncio.Transport, transport)
-        if self._failure is None:
-            self._is_readable = poller(transport.get_extra_info("socket").fileno())
-        else:
-            self._fail(self._failure)
+    async def read(self) -> bytes:
+        content = self._response.content
+        with _as_transport_error():
+            return content.read_nowait() or await _watched(content.readany(), self._is_frozen)
 
-    def get_buffer(self, sizehint: int) -> memoryview:
-        return self._buffer
+    async def close(self) -> None:
+        self._response.close()
+        await self._leave()
 
-    def buffer_updated(self, nbytes: int) -> None:
-        self._feed(self._buffer[:nbytes])
-        if self._progress is None and self._stream is not None and len(self._reply.pieces) >= MAX_UNREAD_PIECES:
-            self._is_paused = True
-            self._stream.pause_reading()
-        self._wake()
 
-    def connection_lost(self, exc: Exception | None) -> None:
-        self._stream = None
-        if exc is None:
-            self._feed(b"")
-        self._fail(str(exc or "the server has closed the connection"))
+class Upload:
+    """A long body. aiohttp has no timeout for sending."""
 
-    def pause_writing(self) -> None:
-        self._can_write = False
+    def __init__(self, call: Call) -> None:
+        self._call = call
+        self._deadline = math.inf
 
-    def resume_writing(self) -> None:
-        self._can_write = True
-        self._wake()
+    async def pieces(self) -> AsyncIterator[memoryview]:
+        # aiohttp's references to a request form a cycle, which must not keep the body in memory.
+        body, self._call.body = memoryview(self._call.body), b""
+        for start in range(0, len(body), PIECE_BYTES):
+            self._deadline = time.monotonic() + self._call.write_timeout
+            yield body[start : start + PIECE_BYTES]
+        self._deadline = math.inf
+
+    def has_stalled(self) -> bool:
+        return time.monotonic() > self._deadline
+
+
+async def _watched(work: Coroutine[Any, Any, T], is_frozen: IsFrozen | None, upload: Upload | None = None) -> T:
+    """Returns the result of `work`, unless its node freezes first."""
+
+    async def watch() -> str:
+        while True:
+            await asyncio.sleep(CHECK_SECONDS)
+            if upload is not None and upload.has_stalled():
+                return "timed out"
+            if is_frozen is not None and await is_frozen():
+                return FROZEN
+
+    working, watching = asyncio.create_task(work), asyncio.create_task(watch())
+    try:
+        await asyncio.wait([working, watching], return_when=asyncio.FIRST_COMPLETED)
+        if working.done():
+            return working.result()
+        raise TransportError(watching.result())
+    finally:
+        working.cancel()
+        watching.cancel()
+        await asyncio.gather(working, watching, return_exceptions=True)
+
+
+async def _without_repeat(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
+    """aiohttp would repeat a PUT or DELETE whose connection breaks, which could overwrite a newer value."""
+    try:
+        return await send(request)
+    except FAILURES as error:
+        raise _failure(error) from error
+
+
+@contextmanager
+def _as_transport_error() -> Iterator[None]:
+    try:
+        yield
+    except FAILURES as error:
+        raise _failure(error) from error
+
+
+def _failure(error: BaseException) -> TransportError:
+    # The text of aiohttp's errors can have the URL, and so a key that is a secret.
+    if isinstance(error, asyncio.TimeoutError):
+        reason: object = "timed out"
+    elif isinstance(error, aiohttp.ClientConnectorError):
+        reason = error.os_error
+    elif isinstance(error, aiohttp.ClientResponseError):
+        reason = "the response is not valid HTTP"
+    else:
+        reason = f"the connection has failed ({type(error).__name__})"
+    return TransportError(reason, sent=not isinstance(error, NOT_SENT))
+
+
+@lru_cache(maxsize=64)
+def _timeouts(read_timeout: float) -> aiohttp.ClientTimeout:
+    """Neither includes the time for the name server, which has its own limit."""
+    return aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_SECONDS, sock_read=read_timeout)
+
+
+def _headers_of(response: aiohttp.ClientResponse) -> dict[str, str]:
+    received = response.headers
+    headers = {name.lower(): text.rstrip() for name, text in received.items()}
+    if len(headers) < len(received):
+        return {name: ", ".join(map(str.rstrip, received.getall(name))) for name in headers}
+    return headers

@@ -8,6 +8,9 @@ from typing import Any
 MAX_OPERATIONS = 1000
 """Operations per request, which is the server's maximum."""
 
+BATCH_CONCURRENCY = 32
+"""Number of batch operations that a node runs concurrently. Each such group adds one timeout."""
+
 MAX_REQUEST_BYTES = 15 << 20
 """The estimated size of a request. The server's limit is 16 MiB."""
 
@@ -51,14 +54,15 @@ class Parts:
             while self._pending:
                 yield self._take()
 
-    def answered(self, part: Sequence[int], omitted: Sequence[int], response_bytes: int) -> None:
-        """Schedules the reads that a response has omitted, unless it has omitted all of them."""
+    def answered(self, part: Sequence[int], omitted: Sequence[int], response_bytes: int) -> bool:
+        """Schedules the reads that a response has omitted, unless it has omitted all. Returns whether it has."""
         served = sum(self._items[index]["op"] == "get" for index in part) - len(omitted)
         if omitted and served:
             self._max_reads = served
             self._pending += reversed(omitted)
         elif not omitted and response_bytes < MAX_RESPONSE_BYTES // 2:
             self._max_reads = min(2 * self._max_reads, MAX_OPERATIONS)
+        return bool(omitted and served)
 
     def _take(self) -> list[int]:
         part: list[int] = []

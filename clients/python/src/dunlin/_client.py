@@ -8,15 +8,16 @@ import time
 from collections.abc import Generator, Iterator, Callable, Iterable, Mapping, Sequence
 from ._blocks import contextmanager
 from dataclasses import replace
+from functools import partial
 from types import EllipsisType
 from typing import Any, BinaryIO, Literal, TypeVar, cast, overload
 
 from ._blocks import check_finished
 from ._changes import Change, ChangePage, ChangeReader, Since
-from ._concurrency import Session, Sessions, PoolSettings
+from ._concurrency import Session, Sessions
 from ._connection import GRACE_SECONDS, POLL_SECONDS, Connection
 from ._delivery import Attempt, ConnectionFailure, Outcome, Steps
-from ._http import TransportError
+from ._http import PoolSettings, Received, TransportError
 from ._large import Download, Uploads, write_all
 from ._listing import Listing, OnSkipped, Where
 from ._lock import Lock
@@ -293,13 +294,16 @@ class Client(Connection):
         """Reads a key. If it has several values, first replaces them with the result of `merge`, as `update` does."""
         return self._run(Update(self._operations, key).resolve(merge))
 
-    def batch(self, operations: Iterable[Operation]) -> Sequence[Result]:
+    def batch(self, operations: Iterable[Operation], *, return_exceptions: bool = False) -> Sequence[Result]:
         """Runs many operations in few requests and returns their results in order.
 
-        The result of a failed operation is its error, which is not raised. Operations on the same key run in order.
-        A batch is not atomic. In a transaction, it raises the first error other than a false condition.
+        Operations on the same key run in order, and each is retried like a single call. If one fails, the batch raises
+        its error. A batch is not atomic, so that error is the cause of an `OutcomeUnknown` if another operation may
+        have written. In a transaction, a false condition is returned as a result, and all other errors are raised.
+
+        return_exceptions: runs all operations, and returns the error of each failed one as its result.
         """
-        return self._run(self._operations.batch([*operations]))
+        return self._run(self._operations.batch([*operations], return_exceptions=return_exceptions))
 
     def txn(
         self,
@@ -495,20 +499,20 @@ class Client(Connection):
             if refusal := self._refusal(watch.attempt, session):
                 watch.ended(refusal)
                 continue
-            http = session.pool.take(watch.attempt.url)
+            call, stream = self._call(watch.attempt), None
             try:
-                reply = http.send(self._message(watch.attempt))
-                while reply.status != 200 and not reply.is_complete:
-                    http.receive()
-                outcome = self._outcome(watch.attempt, reply, b"" if reply.status == 200 else reply.take())
-                if isinstance(outcome, ConnectionFailure) or reply.status != 200:
+                stream = session.http.open(call, partial(self._is_frozen, watch.attempt.url))
+                body = b""
+                while stream.status != 200 and (piece := stream.read()):
+                    body += piece
+                outcome = self._outcome(watch.attempt, Received(stream.status, stream.headers, body))
+                if isinstance(outcome, ConnectionFailure) or stream.status != 200:
+                    session.http.distrust(call)
                     watch.ended(outcome)
                     continue
                 watch.connected()
-                while reply.pieces or not reply.is_complete:
-                    if not reply.pieces:
-                        http.receive()
-                    for event in watch.receive(reply.take()):
+                while piece := stream.read():
+                    for event in watch.receive(piece):
                         yield event
                     # After a fork, the rest of the stream belongs to the parent.
                     if self._sessions.current() is not session or self._refusal(watch.attempt, session):
@@ -519,7 +523,8 @@ class Client(Connection):
             except TransportError as error:
                 watch.ended(ConnectionFailure(error.sent, str(error)))
             finally:
-                http.close()
+                if stream is not None:
+                    stream.close()
 
     def changes(
         self,
@@ -764,30 +769,39 @@ class Client(Connection):
         if attempt.url not in self._identity.trusted and (refusal := self._refusal(attempt, session)):
             return refusal
         if not is_limited or (limit := session.request_limit()) is None:
-            return self._exchange(attempt, session)
+            return self._dispatch(attempt, session)
         queued_at = time.monotonic()
         with limit:
             # The time behind other requests does not count while the cluster serves those.
             waited = time.monotonic() - max(queued_at, self._operations.nodes.responded_at)
             if waited > attempt.request.timeout + GRACE_SECONDS:
                 return ConnectionFailure(sent=False, reason="the client has reached max_connections")
-            return self._exchange(attempt, session)
+            return self._dispatch(attempt, session)
 
-    def _exchange(self, attempt: Attempt, session: Session) -> Outcome:
-        http = session.pool.take(attempt.url)
+    def _dispatch(self, attempt: Attempt, session: Session) -> Outcome:
+        request, exchange = attempt.request, partial(self._exchange, session)
         try:
-            reply = http.send(self._message(attempt))
-            while not reply.is_complete:
-                http.receive()
-            outcome = self._outcome(attempt, reply, reply.take())
-        except TransportError as error:
-            outcome = ConnectionFailure(error.sent, str(error))
+            # A batch has only one idempotency key, so a write with its own could not be repeated without the others.
+            if request.is_combinable and request.idempotency_key is None:
+                return session.combined(attempt, exchange)
+            return (session.shared(attempt, exchange) if request.is_shared else exchange(attempt))
         except BaseException:
-            http.close()
-            self._operations.nodes.interrupted(attempt.url)
+            # A probe is interrupted whenever the request that it guards has ended.
+            if request.is_checked:
+                self._operations.nodes.interrupted(attempt.url)
             raise
+
+    def _exchange(self, session: Session, attempt: Attempt) -> Outcome:
+        call = self._call(attempt)
+        is_frozen = partial(self._is_frozen, attempt.url) if self._may_take_long(attempt.request) else None
+        try:
+            outcome = self._outcome(attempt, session.http.exchange(call, is_frozen))
+        except TransportError as error:
+            return ConnectionFailure(error.sent, str(error))
         if isinstance(outcome, ConnectionFailure):
-            http.close()
-        else:
-            session.pool.put(attempt.url, http)
+            session.http.distrust(call)
         return outcome
+
+    def _is_frozen(self, url: str) -> bool:
+        # A request can still be in progress after `close`, which refuses probes.
+        return not self._sessions.is_closed() and self._drive(self._probe(url), is_limited=False)

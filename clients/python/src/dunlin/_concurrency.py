@@ -9,86 +9,27 @@ from __future__ import annotations
 import _thread
 import asyncio
 import queue
-import ssl
 import threading
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
-from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 from weakref import WeakValueDictionary
 
-from ._async_transport import AsyncTransport
-from ._delivery import Steps
+from ._combiner import Combiner, Exchange
+from ._delivery import Attempt, Outcome, Steps
+from ._http import PoolSettings
 from ._lock import Lock
 from ._process import current_process, is_from_signal_handler, is_main_thread
-from ._transport import Transport
+from ._transport import Http
+
+if TYPE_CHECKING:
+    from ._async_transport import AsyncHttp
 
 MAX_QUEUED_WAITERS = 16
 """How many waiters of one client join the queue of one lock. The others wait in the process, and send no requests."""
 
 MAX_WAITING_REQUESTS = 64
 """How many waiters of one client wait at a node for any lock, each with a connection. The others poll."""
-
-H = TypeVar("H", Transport, AsyncTransport)
-
-
-@dataclass
-class PoolSettings:
-    """The state that all sessions of a client share."""
-
-    tls: ssl.SSLContext
-    max_requests: int
-    max_idle_per_url: int
-    is_closed: bool = False
-
-    def check_open(self) -> None:
-        """Raises `RuntimeError` after `close`."""
-        if self.is_closed:
-            raise RuntimeError("the client has been closed")
-
-
-class Pool(Generic[H]):
-    """Idle connections.
-
-    A request owns its connection, and returns it only after a complete response. An interrupted request therefore
-    cannot leave its response for another one.
-    """
-
-    def __init__(self, settings: PoolSettings, connect: Callable[[], H]) -> None:
-        self._settings = settings
-        self._connect: Callable[[], H] = connect
-        self._idle: dict[str, list[H]] = {}
-
-    def take(self, url: str) -> H:
-        """Returns an idle or a new connection."""
-        idle = self._idle.setdefault(url, [])
-        while True:
-            try:
-                http = idle.pop()
-            except IndexError:
-                return self._connect()
-            if http.is_reusable():
-                return http
-            http.close()
-
-    def put(self, url: str, http: H) -> None:
-        """Adds an idle connection."""
-        idle = self._idle[url]
-        idle.append(http)
-        limit = 0 if self._settings.is_closed else self._settings.max_idle_per_url
-        if len(idle) > limit:
-            self._trim(url, limit)
-
-    def close(self) -> None:
-        """Closes the idle connections. Requests in progress close their own."""
-        for url in self._idle.copy():
-            self._trim(url, 0)
-
-    def _trim(self, url: str, limit: int) -> None:
-        while len(self._idle[url]) > limit:
-            # Another thread may take the last connection.
-            with suppress(IndexError):
-                self._idle[url].pop(0).close()
 
 
 class WaitingPermits:
@@ -121,7 +62,15 @@ class Session:
         self.waiting_permits = WaitingPermits()
         self.discovery: set[str] = set()
         """The URLs that are being asked for their cluster."""
-        self.pool = Pool(settings, lambda: Transport(settings.tls))
+        self.http = Http(settings)
+
+    def combined(self, attempt: Attempt, exchange: Callable[[Attempt], Outcome]) -> Outcome:
+        """Makes an attempt that could share a batch. Threads do not, because the main one must take no lock."""
+        return exchange(attempt)
+
+    def shared(self, attempt: Attempt, exchange: Callable[[Attempt], Outcome]) -> Outcome:
+        """Makes an attempt whose outcome could serve all equal ones."""
+        return exchange(attempt)
 
     def start(self, steps: Steps[None]) -> None:
         """Runs `steps` without waiting for them."""
@@ -187,6 +136,10 @@ class Sessions:
         self._run = run
         self._sessions: dict[object, Session] = {}
 
+    def is_closed(self) -> bool:
+        """Returns whether `close` has been called."""
+        return self._settings.is_closed
+
     def current(self) -> Session:
         """Returns the caller's session. Raises `RuntimeError` after `close`."""
         self._settings.check_open()
@@ -203,22 +156,33 @@ class Sessions:
 
     def _close_idle(self) -> None:
         for session in self._sessions.copy().values():
-            session.pool.close()
+            session.http.close()
 
 
 class AsyncSession:
     """Like `Session`, for one event loop."""
 
-    def __init__(self, settings: PoolSettings, run: Callable[[Steps[None]], Coroutine[Any, Any, None]]) -> None:
+    def __init__(
+        self, settings: PoolSettings, run: Callable[[Steps[None]], Coroutine[Any, Any, None]], http: AsyncHttp
+    ) -> None:
         self._settings = settings
         self._run = run
         self._tasks: set[asyncio.Task[None]] = set()
+        self._shared: dict[tuple[str, str], asyncio.Task[Outcome]] = {}
         self._requests = asyncio.Semaphore(settings.max_requests)
         self._waiters: WeakValueDictionary[bytes, asyncio.Semaphore] = WeakValueDictionary()
         self.waiting_permits = WaitingPermits()
         self._lifetime = self._close_with_loop()
         self.discovery: set[str] = set()
-        self.pool = Pool(settings, lambda: AsyncTransport(settings.tls))
+        self.http = http
+        self.combined = Combiner().send
+
+    async def shared(self, attempt: Attempt, exchange: Exchange) -> Outcome:
+        name = (attempt.url, attempt.request.path)
+        if name not in self._shared:
+            self._shared[name] = asyncio.ensure_future(exchange(attempt))
+            self._shared[name].add_done_callback(lambda _: self._shared.pop(name))
+        return await asyncio.shield(self._shared[name])
 
     async def open(self) -> None:
         """Makes the event loop close this session when it shuts down its generators, as `asyncio.run` does."""
@@ -228,9 +192,7 @@ class AsyncSession:
         try:
             yield
         finally:
-            self.pool.close()
-            # The loop closes the descriptors in its next turn.
-            await asyncio.sleep(0)
+            await self.http.close()
 
     def start(self, steps: Steps[None]) -> None:
         if self._settings.is_closed:
@@ -270,7 +232,7 @@ class AsyncSession:
     async def close(self) -> None:
         for task in self._tasks:
             task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await asyncio.gather(*self._tasks, *self._shared.values(), return_exceptions=True)
         await self._lifetime.aclose()
 
 
@@ -280,7 +242,14 @@ class AsyncSessions:
     def __init__(self, settings: PoolSettings, run: Callable[[Steps[None]], Coroutine[Any, Any, None]]) -> None:
         self._settings = settings
         self._run = run
+        # aiohttp takes longer to import than all of this package.
+        from ._async_transport import AsyncHttp
+
+        self._connect = AsyncHttp
         self._sessions: dict[tuple[object, asyncio.AbstractEventLoop], AsyncSession] = {}
+
+    def is_closed(self) -> bool:
+        return self._settings.is_closed
 
     async def current(self) -> AsyncSession:
         self._settings.check_open()
@@ -289,7 +258,7 @@ class AsyncSessions:
             for process, loop in self._sessions.copy():
                 if loop.is_closed():
                     self._sessions.pop((process, loop), None)
-            self._sessions[owner] = AsyncSession(self._settings, self._run)
+            self._sessions[owner] = AsyncSession(self._settings, self._run, self._connect(self._settings))
             await self._sessions[owner].open()
         return self._sessions[owner]
 

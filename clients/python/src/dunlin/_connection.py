@@ -12,9 +12,8 @@ from os import PathLike
 from typing import TYPE_CHECKING, TypedDict, TypeVar
 from urllib.parse import quote, unquote, urlsplit
 
-from ._concurrency import PoolSettings
-from ._delivery import Attempt, ConnectionFailure, Nodes, Options, Outcome, Response
-from ._http import Message, Reply, Server, pieces_of
+from ._delivery import Attempt, ConnectionFailure, Nodes, Options, Outcome, Request, Response, Steps
+from ._http import PIECE_BYTES, Call, PoolSettings, Received, Server, has_length
 from ._identity import Identity
 from ._operations import Operations
 
@@ -76,7 +75,7 @@ class Connection:
         user: a name and password, instead of a token.
         ca: the PEM file of the CA that signed the nodes' certificates. Defaults to the system's root CAs.
         certificate: the PEM files of a client certificate and its key.
-        max_connections: the maximum number of concurrent requests. Further requests wait. The limit applies to each
+        max_connections: the maximum number of concurrent calls. Further calls wait. The limit applies to each
         process and event loop. Locks, watches, `follow=True` and the main thread of `Client` do not count.
         options: request options. `with_options` overrides individual ones.
         """
@@ -87,7 +86,7 @@ class Connection:
         if max_connections < 1:
             raise ValueError("max_connections must be at least 1")
         urls = urls.replace(",", " ").split() if isinstance(urls, str) else [*urls]
-        authorization = "" if token is None else f"authorization: Bearer {token}\r\n"
+        authorization = "" if token is None else f"Bearer {token}"
         if user is not None:
             authorization = _basic(user)
         self._servers = dict(_parse_url(url, position, authorization) for position, url in enumerate(urls, start=1))
@@ -114,33 +113,38 @@ class Connection:
         other._operations = operations
         return other
 
-    def _message(self, attempt: Attempt) -> Message:
+    def _call(self, attempt: Attempt) -> Call:
         request, server = attempt.request, self._servers[attempt.url]
         method, body = request.method, request.body or b""
-        # Without Accept-Encoding, proxies do not compress, so a response has the stored bytes.
-        head = f"{method} {server.path}{request.path} HTTP/1.1\r\n{server.headers}"
-        for name, text in request.headers.items():
-            head += f"{name}: {text}\r\n"
+        headers = {**server.headers, **request.headers}
         if request.idempotency_key is not None:
-            head += f"idempotency-key: {request.idempotency_key.text}\r\n"
+            headers["idempotency-key"] = request.idempotency_key.text
         if (cluster_id := self._identity.cluster_id) is not None:
-            head += f"dunlin-cluster: {cluster_id}\r\n"
+            headers["dunlin-cluster"] = cluster_id
         if method in ("GET", "HEAD"):
             # The stored Cache-Control of a value may allow a proxy to cache it.
-            head += "cache-control: no-cache, no-transform\r\n\r\n"
+            headers["cache-control"] = "no-cache, no-transform"
         else:
-            head += f"content-length: {len(body)}\r\n\r\n"
+            headers["content-length"] = str(len(body))
         waiting = request.timeout + GRACE_SECONDS
         read_timeout = waiting + len(body) // MIN_BYTES_PER_SECOND
-        return Message(server, pieces_of(head.encode(), body), method == "HEAD", waiting, read_timeout)
+        return Call(server, method, server.path + request.path, headers, body, waiting, read_timeout)
 
-    def _outcome(self, attempt: Attempt, reply: Reply, body: bytes) -> Outcome:
-        response = Response(reply.status, reply.headers, body, attempt.url)
+    def _may_take_long(self, request: Request) -> bool:
+        """Returns whether the timeout of a request would hide a frozen node for longer than that of a GET."""
+        return request.timeout > self._operations.options.timeout or len(request.body or b"") > PIECE_BYTES
+
+    def _probe(self, url: str) -> Steps[bool]:
+        """Returns whether a node is frozen. Together with the wait before it, this takes as long as a GET."""
+        return self._operations.nodes.is_frozen(url, max(0.0, self._operations.options.timeout - GRACE_SECONDS))
+
+    def _outcome(self, attempt: Attempt, received: Received) -> Outcome:
+        response = Response(received.status, received.headers, received.body, attempt.url)
         if not attempt.request.is_checked:
             return response
         outcome = self._identity.check(attempt, response)
-        has_value = reply.status in (200, 206) and reply.is_complete and attempt.request.method != "HEAD"
-        if has_value and outcome is response and not reply.has_length():
+        has_value = received.status in (200, 206) and attempt.request.method != "HEAD"
+        if has_value and outcome is response and not has_length(received.headers) and not attempt.request.is_stream:
             return ConnectionFailure(sent=True, reason="a proxy has removed the length of the response")
         return outcome
 
@@ -157,12 +161,16 @@ def _parse_url(url: str, position: int, authorization: str) -> tuple[str, Server
             if parts.username or parts.password:
                 authorization = _basic((unquote(parts.username or ""), unquote(parts.password or "")))
             is_tls = parts.scheme == "https"
+            headers = {"host": authority, "user-agent": "dunlin-python"}
+            if authorization:
+                headers["authorization"] = authorization
             server = Server(
                 host=host,
                 port=(443 if is_tls else 80) if parts.port is None else parts.port,
                 is_tls=is_tls,
+                origin=f"{parts.scheme}://{authority}",
                 path=quote(parts.path.rstrip("/"), safe="/%:!$&'()*+,;="),
-                headers=f"host: {authority}\r\nuser-agent: dunlin-python\r\n{authorization}",
+                headers=headers,
             )
             return re.sub("//[^/]*@", "//", url, count=1).rstrip("/"), server
     raise ValueError(
@@ -172,7 +180,7 @@ def _parse_url(url: str, position: int, authorization: str) -> tuple[str, Server
 
 
 def _basic(login: tuple[str, str]) -> str:
-    return f"authorization: Basic {base64.b64encode(':'.join(login).encode()).decode()}\r\n"
+    return f"Basic {base64.b64encode(':'.join(login).encode()).decode()}"
 
 
 def _tls_context(servers: Iterable[Server], ca: Path | None, certificate: tuple[Path, Path] | None) -> ssl.SSLContext:

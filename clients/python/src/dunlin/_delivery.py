@@ -16,6 +16,7 @@ from functools import lru_cache
 from typing import Any, TypeAlias, TypeVar
 
 from . import errors
+from ._http import CHECK_SECONDS
 from ._idempotency import OUTCOME_STATUSES, AutomaticKeys, IdempotencyKey
 from ._placement import Placement
 from ._process import RANDOM
@@ -124,8 +125,11 @@ class Request:
     """Whether the write gets an idempotency key if it is conditional, or if `key` is strong."""
     fails_fast: bool = False
     """Whether the first failure is final if nothing was written, because the caller has a faster alternative."""
-    is_strong: bool | None = None
-    """The kind of `key`, if it has been predicted."""
+    is_combinable: bool = False
+    """Whether the next attempt can be an operation in a batch of concurrent calls."""
+    is_shared: bool = False
+    """Whether concurrent attempts with this path can share a response."""
+    is_stream: bool = False
 
     @property
     def applies_once(self) -> bool:
@@ -154,6 +158,8 @@ class Response:
     """The URL of the node that has responded."""
     is_repeat: bool = False
     """Whether an earlier attempt of this write may have been applied."""
+    result: Mapping[str, Any] | None = None
+    """The result of the operation, if the request has shared a batch."""
 
     @property
     def is_from_node(self) -> bool:
@@ -208,6 +214,8 @@ class Nodes:
         self._urls = [*dict.fromkeys(url.rstrip("/") for url in urls)]
         if not self._urls:
             raise ValueError("a client needs the URL of at least one node")
+        self.count = len(self._urls)
+        self._alive_at: dict[str, float] = {}
         self._counter = itertools.count(RANDOM.randrange(len(self._urls)))
         self._probe_at: dict[str, float] = {}
         self._names: dict[str, str] = {}
@@ -311,6 +319,19 @@ class Nodes:
             self._silent.add(url)
             self._orders = {}
 
+    def is_frozen(self, url: str, timeout: float) -> Steps[bool]:
+        """Returns whether a node is silent while another one responds. Otherwise the client's link may be the cause."""
+        started = time.monotonic()
+        if self.count == 1 or started < self._alive_at.get(url, -math.inf) + CHECK_SECONDS / 2:
+            return False
+        probe = Request("GET", "/livez", timeout, is_checked=False)
+        # A node that shuts down refuses new connections at once, but finishes its requests.
+        if isinstance((yield Attempt(url, probe, 0.0)), Response) or time.monotonic() < started + CHECK_SECONDS:
+            self._alive_at[url] = time.monotonic()
+            return False
+        other = next(each for each in self.ordered() if each != url)
+        return isinstance((yield Attempt(other, probe, 0.0)), Response)
+
     def due_measurements(self) -> Iterator[Steps[None]]:
         """Yields the measurements of zones and round-trip times that should start now."""
         now = time.monotonic()
@@ -403,7 +424,7 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
         for url in nodes.ordered(request):
             attempt = Attempt(url, request, after)
             if request.protects_strong_key and not _protect(request, nodes):
-                outcome = yield from _ask_kind_and_send(attempt, nodes)
+                outcome = yield from _fetch_namespaces_and_send(attempt, nodes)
             elif nodes.may_change_key(url, request.key):
                 outcome = yield from nodes.send(attempt)
             else:
@@ -420,7 +441,7 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
                 nodes.responded(url, outcome)
                 _record_kind(request, outcome, nodes)
                 return replace(outcome, is_repeat=True) if in_doubt and not request.applies_once else outcome
-            failure = _failure(outcome, url)
+            failure, request.is_combinable = _failure(outcome, url), False
             if isinstance(outcome, Response) and _is_outcome_of_all_attempts(failure, request):
                 raise failure
             if not isinstance(failure, errors.Misdirected):
@@ -461,43 +482,45 @@ def _rotated(items: list[str], turn: int) -> list[str]:
     return items[start:] + items[:start]
 
 
-def _protect(request: Request, nodes: Nodes) -> bool:
+def _protect(request: Request, nodes: Nodes, *, if_unknown: bool | None = None) -> bool:
     """Adds an idempotency key to a write if it is conditional or its key is strong. Returns false if it cannot tell."""
     key = request.key or b""
-    request.is_strong = nodes.strong_keys.predict(key)
-    if request.is_strong or request.is_conditional:
-        request.idempotency_key = nodes.automatic_keys.generate(key)
-    elif request.is_strong is None:
+    needs_key = request.is_conditional or nodes.strong_keys.includes(key)
+    if needs_key is None and if_unknown is None:
         return False
+    if if_unknown if needs_key is None else needs_key:
+        request.idempotency_key = nodes.automatic_keys.generate(key)
     request.protects_strong_key = False
     return True
 
 
-def _ask_kind_and_send(attempt: Attempt, nodes: Nodes) -> Steps[Outcome]:
-    """Finds out whether the key of a write is strong, protects the write if so, and sends it."""
-    request, key = attempt.request, attempt.request.key or b""
-    # This read needs no quorum and returns no value. A strong key refuses its parameters.
-    path = request.path.partition("?")[0] + "?r=1&sloppy=true"
-    question = Request("GET", path, request.timeout, {"if-none-match": "*"}, key=key)
-    answer = yield from nodes.send(replace(attempt, request=question))
-    if isinstance(answer, ConnectionFailure):
-        return replace(answer, sent=False, kind=None if answer.kind is errors.OutcomeUnknown else answer.kind)
-    if answer.status == 503:
+def fetch_namespaces(url: str, nodes: Nodes, timeout: float, after: float = 0.0) -> Steps[Outcome]:
+    """Asks one node which keys are strong. If a proxy withholds the list, all keys count as eventual."""
+    answer = yield Attempt(url, Request("GET", "/cluster/namespaces", timeout, is_shared=True), after)
+    if nodes.strong_keys.includes(b"") is None:
+        if isinstance(answer, Response) and answer.status == 200:
+            nodes.strong_keys.update(answer.json().get("namespaces", []))
+        elif answer.status in (403, 404, 405):
+            nodes.strong_keys.update([])
+    return answer
+
+
+def _fetch_namespaces_and_send(attempt: Attempt, nodes: Nodes) -> Steps[Outcome]:
+    answer = yield from fetch_namespaces(attempt.url, nodes, attempt.request.timeout, attempt.after)
+    if isinstance(answer, ConnectionFailure) and answer.status is None and answer.kind is None:
+        return replace(answer, sent=False)
+    if isinstance(answer, Response) and answer.status == 503:
         return answer
-    if answer.status == 400 and is_quorum_of_strong_key(answer.json()):
-        nodes.strong_keys.record(key, is_strong=True)
-    _record_kind(question, answer, nodes)
-    _protect(request, nodes)
-    request.protects_strong_key = False
+    # The write reports any other failure itself.
+    _protect(attempt.request, nodes, if_unknown=True)
     return (yield from nodes.send(replace(attempt, after=0.0)))
 
 
 def _record_kind(request: Request, response: Response, nodes: Nodes) -> None:
-    is_strong = response.headers.get("dunlin-consistency") == "strong"
-    if is_strong is request.is_strong or request.key is None or not request.path.startswith("/kv/"):
-        return
-    if is_strong or "dunlin-context" in response.headers:
-        nodes.strong_keys.record(request.key, is_strong=is_strong)
+    if request.key is not None and response.status in (200, 201, 204) and request.path.startswith("/kv/"):
+        result = response.result
+        is_strong = response.headers.get("dunlin-consistency") == "strong" if result is None else "revision" in result
+        nodes.strong_keys.observe(request.key, is_strong=is_strong)
 
 
 @lru_cache(maxsize=64)
@@ -510,8 +533,8 @@ def _check_header(name: str, text: str) -> None:
 
 
 def is_quorum_of_strong_key(problem: Mapping[str, Any]) -> bool:
-    """Returns whether an error says that `r`, `w` or `sloppy` was given for a strong key."""
-    return problem.get("parameter") in ("r", "w", "sloppy") and "strong key" in problem.get("detail", "")
+    """Returns whether an error refuses `r`, `w` or `sloppy` whatever its value, which only a strong key does."""
+    return problem.get("parameter") in ("r", "w", "sloppy") and "allowed" not in problem
 
 
 def _without_option(url: str, request: Request, outcome: Outcome, nodes: Nodes) -> Steps[Request | None]:

@@ -1,9 +1,10 @@
-"""HTTP/1.1 messages, without I/O. httptools, a binding of llhttp, parses the responses."""
+"""HTTP messages, without I/O. For blocking connections, httptools, a binding of llhttp, parses the responses."""
 
 from __future__ import annotations
 
 import select
-from collections.abc import Callable, Sequence
+import ssl
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
@@ -24,6 +25,26 @@ MAX_HEAD_BYTES = 128 << 10
 PIECE_BYTES = 64 << 10
 """A longer body is sent in pieces of this size, each of which has the whole write timeout."""
 
+CHECK_SECONDS = 1.0
+"""How long a request that may take long waits before each probe of its node."""
+
+FROZEN = "the node does not respond to probes"
+
+
+@dataclass
+class PoolSettings:
+    """The state that all sessions of a client share."""
+
+    tls: ssl.SSLContext
+    max_requests: int
+    max_idle_per_url: int
+    is_closed: bool = False
+
+    def check_open(self) -> None:
+        """Raises `RuntimeError` after `close`."""
+        if self.is_closed:
+            raise RuntimeError("the client has been closed")
+
 
 class TransportError(Exception):
     """A request has got no complete response."""
@@ -41,10 +62,33 @@ class Server:
     host: str
     port: int
     is_tls: bool
+    origin: str
     path: str
     """Precedes the path of each request."""
-    headers: str
-    """The header lines of all requests."""
+    headers: Mapping[str, str]
+    """The headers of all requests."""
+
+
+@dataclass(slots=True)
+class Call:
+    """A request to one server."""
+
+    server: Server
+    method: str
+    path: str
+    headers: dict[str, str]
+    body: bytes
+    write_timeout: float
+    read_timeout: float
+
+
+@dataclass(slots=True)
+class Received:
+    """A response. The names of its headers are lowercase."""
+
+    status: int
+    headers: dict[str, str]
+    body: bytes
 
 
 @dataclass(slots=True)
@@ -58,12 +102,20 @@ class Message:
     read_timeout: float
 
 
-def pieces_of(head: bytes, body: bytes) -> list[bytes | memoryview]:
-    """Returns the bytes to send. A small request is one piece, so that it takes one packet."""
-    if len(body) <= PIECE_BYTES:
-        return [head + body]
-    starts = range(PIECE_BYTES, len(body), PIECE_BYTES)
-    return [head + body[:PIECE_BYTES], *(memoryview(body)[start : start + PIECE_BYTES] for start in starts)]
+def message_of(call: Call) -> Message:
+    """Encodes a request. A small one is one piece, so that it takes one packet."""
+    head, body = f"{call.method} {call.path} HTTP/1.1\r\n", call.body
+    for name, text in call.headers.items():
+        head += f"{name}: {text}\r\n"
+    pieces: list[bytes | memoryview] = [f"{head}\r\n".encode() + body[:PIECE_BYTES]]
+    for start in range(PIECE_BYTES, len(body), PIECE_BYTES):
+        pieces.append(memoryview(body)[start : start + PIECE_BYTES])
+    return Message(call.server, pieces, call.method == "HEAD", call.write_timeout, call.read_timeout)
+
+
+def has_length(headers: Mapping[str, str]) -> bool:
+    """Returns whether the end of a body differs from a broken connection (RFC 9112, section 6.3)."""
+    return "content-length" in headers or "transfer-encoding" in headers
 
 
 class Reply:
@@ -121,13 +173,9 @@ class Reply:
         self.pieces.clear()
         return data
 
-    def has_length(self) -> bool:
-        """Returns whether the end of the body differs from a broken connection (RFC 9112, section 6.3)."""
-        return "content-length" in self.headers or "transfer-encoding" in self.headers
-
     def _end(self) -> None:
         self.close()
-        if not self.is_complete and (not self.status or self.has_length()):
+        if not self.is_complete and (not self.status or has_length(self.headers)):
             raise TransportError("the server has closed the connection")
         self.is_complete = True
 
@@ -138,7 +186,7 @@ class Reply:
     def on_header(self, name: bytes, value: bytes) -> None:
         if not self.status:
             key = name.decode().lower()
-            text = value.decode("utf-8", "replace")
+            text = value.decode("utf-8", "replace").rstrip(" \t")
             self.headers[key] = f"{self.headers[key]}, {text}" if key in self.headers else text
 
     def on_headers_complete(self) -> None:

@@ -84,22 +84,25 @@ class Uploads:
     def put(self, put: Put) -> Steps[Written]:
         """Writes a value of any size."""
         body = body_of(put.value)
-        if not self._needs_parts(put, len(body)) or self._operations.active_transaction():
-            return self._operations.put(put, body)
+        return self._operations.put(put, body) if len(body) <= MAX_VALUE_BYTES else self._put_large(put, body)
+
+    def _put_large(self, put: Put, body: bytes) -> Steps[Written]:
+        if self._operations.active_transaction() or not (yield from self._needs_parts(put, len(body))):
+            return (yield from self._operations.put(put, body))
         if self._operations.idempotency_key is not None:
             raise ValueError(f"a value above {MAX_PUT_BYTES} bytes is sent in parts, and takes no idempotency_key")
-        return self.put_file(io.BytesIO(body), put)
+        return (yield from self.put_file(io.BytesIO(body), put))
 
-    def _needs_parts(self, put: Put, size: int) -> bool:
+    def _needs_parts(self, put: Put, size: int) -> Steps[bool]:
         if size > MAX_PUT_BYTES:
             return True
         operations = self._operations
-        if size <= MAX_VALUE_BYTES or operations.idempotency_key is not None or not operations.protects_strong_keys:
+        if operations.idempotency_key is not None or not operations.protects_strong_keys:
             return False
         # The value is too large for an idempotency key, but an upload applies once too.
         if operations.protects_all_keys or put.only_if is not None:
             return True
-        return operations.nodes.strong_keys.predict(key_bytes(put.key)) is not False
+        return (yield from operations.is_strong(key_bytes(put.key)))
 
     def put_file(self, file: BinaryIO, put: Put) -> Steps[Written]:
         """Writes the rest of `file`, with the key, attributes and conditions of `put`. A failure aborts the upload."""

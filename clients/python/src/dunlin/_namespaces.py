@@ -33,4 +33,7 @@ def change_namespace(
     if changes is not None:
         body = json.dumps(changes).encode()
         request = replace(request, method="PATCH", headers={"content-type": "application/json"}, body=body)
-    yield from deliver(request, operations.nodes, replace(operations.options, repeat_writes=True))
+    try:
+        yield from deliver(request, operations.nodes, replace(operations.options, repeat_writes=True))
+    finally:
+        operations.nodes.strong_keys.expire()

@@ -13,7 +13,8 @@ from typing import Any, Literal
 from urllib.parse import quote, unquote_to_bytes, urlencode
 
 from . import errors
-from ._batches import Item, Parts
+from ._batch_call import BatchCall
+from ._batches import BATCH_CONCURRENCY
 from ._delivery import (
     MAX_BACKOFF_SECONDS,
     Nodes,
@@ -22,8 +23,7 @@ from ._delivery import (
     Response,
     Steps,
     deliver,
-    final_error,
-    is_quorum_of_strong_key,
+    fetch_namespaces,
 )
 from ._idempotency import MAX_VALUE_BYTES, IdempotencyKey
 from ._listing import Listing
@@ -36,6 +36,7 @@ from ._translation import (
     conditions,
     context_of,
     entry_of,
+    entry_of_result,
     key_of,
     milliseconds,
     patch_text,
@@ -73,8 +74,8 @@ ENVELOPE = "application/vnd.dunlin.siblings+json"
 PAGE_ITEMS = 1000
 """Keys per listing page, which is the server's maximum."""
 
-BATCH_CONCURRENCY = 32
-"""Number of batch operations that a node runs concurrently. Each such group adds one timeout."""
+MAX_COMBINED_BYTES = 8 << 10
+"""The longest value of a put that shares a batch with concurrent calls. A longer one would delay those."""
 
 DELETE_BATCH_KEYS = 128
 """Keys per batch when a prefix is deleted. The size of a batch determines how long a silent node delays it."""
@@ -188,6 +189,8 @@ class Operations:
     """Whether a conditional write, a patch or a write of a strong key gets an idempotency key automatically."""
     protects_all_keys: bool = False
     """Whether that also applies to plain writes of eventual keys, and to batches."""
+    retries_operations: bool = True
+    """Whether a batch repeats its failed operations. Otherwise the caller does."""
 
     def with_options(self, **changes: Any) -> Operations:
         """Returns the operations with different options."""
@@ -223,10 +226,22 @@ class Operations:
         # The first attempt of a repeated write could arrive after a later write or a rollback.
         return replace(operations.with_options(repeat_writes=False), preferred=transaction.url)
 
+    def is_strong(self, key: bytes) -> Steps[bool]:
+        """Returns whether a key is strong, and true if no node tells."""
+        strong_keys = self.nodes.strong_keys
+        for url in self.nodes.ordered() if strong_keys.includes(key) is None else ():
+            answer = yield from fetch_namespaces(url, self.nodes, self.options.timeout)
+            if answer.status is not None:
+                break
+            self.nodes.failed(url)
+        return strong_keys.includes(key) is not False
+
     def get(self, key: str | bytes) -> Steps[Entry]:
         """Reads a key."""
         raw = key_bytes(key)
-        response = yield from self.send("GET", path_of(raw), results=READ_STATUSES, key=raw)
+        response = yield from self.send("GET", path_of(raw), results=READ_STATUSES, key=raw, combines=True)
+        if response.result is not None:
+            return entry_of_result(key, response.result)
         if response.status == 409 and response.json().get("truncated"):
             # The envelope has a higher size limit than the 409 response.
             response = yield from self.send("GET", path_of(key), headers={"accept": ENVELOPE}, results=READ_STATUSES)
@@ -262,7 +277,8 @@ class Operations:
         """Writes `body`, the encoded value of `put`, in one request."""
         headers, ttl = put_attributes(put)
         key = key_bytes(put.key)
-        response = yield from self.send("PUT", path_of(key), ttl, headers, body, PUT_STATUSES, key=key)
+        is_small = len(body) <= MAX_COMBINED_BYTES
+        response = yield from self.send("PUT", path_of(key), ttl, headers, body, PUT_STATUSES, key=key, combines=is_small)
         return written(put.key, response)
 
     def post(self, prefix: str | bytes | None, put: Put) -> Steps[Written]:
@@ -290,7 +306,7 @@ class Operations:
     def delete(self, delete: Delete) -> Steps[Written]:
         """Deletes a key."""
         headers = conditions(delete)
-        response = yield from self.send("DELETE", path_of(delete.key), headers=headers, results=frozenset({204}))
+        response = yield from self.send("DELETE", path_of(delete.key), headers=headers, results=frozenset({204}), combines=True)
         return written(delete.key, response, is_delete=True)
 
     def delete_prefix(self, prefix: str | bytes, progress: Callable[[int], object] | None) -> Steps[int]:
@@ -311,7 +327,7 @@ class Operations:
 
     def _delete_all(self, keys: Sequence[str]) -> Steps[None]:
         retry_for = self.options.retry_for * (DELETE_BATCH_KEYS // BATCH_CONCURRENCY)
-        operations = self.with_options(repeat_writes=True, retry_for=retry_for)
+        operations = replace(self.with_options(repeat_writes=True, retry_for=retry_for), retries_operations=False)
         last_start = time.monotonic() + retry_for
         while keys:
             # Because of the condition, every setting of `blind_writes` allows the deletes.
@@ -324,46 +340,11 @@ class Operations:
                     raise result
             keys, operations = failed, replace(operations, delay=MAX_BACKOFF_SECONDS)
 
-    def batch(self, operations: Sequence[Operation]) -> Steps[list[Result]]:
+    def batch(self, operations: Sequence[Operation], *, return_exceptions: bool = True) -> Steps[list[Result]]:
         """Runs operations in as few batch requests as the server's limits allow."""
-        # All operations are encoded first, so that a wrong type is reported before anything is written.
-        items = [*map(batch_item_of, operations)]
-        strong = self.with_options(r=None, w=None, sloppy=None)
-        results: dict[int, Result] = {}
-        if self.active_transaction() is not None:
-            yield from self._check_strong(operations)
-        parts = Parts(items)
-        try:
-            for part in parts:
-                size = yield from self._send_batch(operations, items, part, results)
-                # A node refuses all operations on a strong key alike, so they stay in order.
-                refused = [index for index in part if _is_quorum_refused(results[index])]
-                for is_read in (True, False):
-                    alike = [index for index in refused if isinstance(operations[index], Get) == is_read]
-                    try:
-                        yield from self._check_strong([operations[index] for index in alike])
-                    except errors.DunlinError as error:
-                        for index in alike:
-                            results[index] = error
-                        refused = [index for index in refused if index not in alike]
-                if refused:
-                    size += yield from strong._send_batch(operations, items, refused, results)
-                omitted = [index for index in part if _is_omitted_read(operations[index], results[index])]
-                parts.answered(part, omitted, size)
-        except errors.DunlinError as error:
-            # If only the repeat of omitted reads has failed, those keep their errors, and the writes their results.
-            if len(results) < len(operations) or any(map(_is_quorum_refused, results.values())):
-                if any(_may_have_written(operations[index], result) for index, result in results.items()):
-                    detail = f"a part of the batch has run, and the rest failed: {error}"
-                    raise errors.OutcomeUnknown(detail) from error
-                raise
-        ordered = [results[index] for index in range(len(operations))]
-        self._record_reads(key_bytes(result.key) for result in ordered if isinstance(result, Entry))
-        if self.active_transaction() is not None:
-            _raise_first_failure(ordered)
-        return ordered
+        return (yield from BatchCall(self, operations, return_exceptions=return_exceptions).run())
 
-    def _check_strong(self, operations: Sequence[Operation | Compare]) -> Steps[None]:
+    def check_strong(self, operations: Sequence[Operation | Compare]) -> Steps[None]:
         """Raises an error if the keys are strong, and the operations would get less than `r` or `w` ask for."""
         if operations:
             reads = [isinstance(operation, Get | Compare) for operation in operations]
@@ -371,22 +352,6 @@ class Operations:
             yield from check_strong_quorums(
                 self.nodes, self.options, key, reads=any(reads), writes=not all(reads), is_known_strong=False
             )
-
-    def _send_batch(
-        self, operations: Sequence[Operation], items: Sequence[Item], part: Sequence[int], results: dict[int, Result]
-    ) -> Steps[int]:
-        """Sends the operations at the positions `part`, stores their results, and returns the size of the response."""
-        body = json.dumps({"ops": [items[index] for index in part]}).encode()
-        writes = any(not isinstance(operations[index], Get) for index in part)
-        rounds = 1 + len(part) // BATCH_CONCURRENCY
-        sender = self._repeating_only_idempotent([operations[index] for index in part])
-        response = yield from sender.send("POST", "/batch", body=body, writes=writes, rounds=rounds)
-        for index, members in zip(part, response.json()["results"], strict=True):
-            result = result_of(operations[index], members)
-            if isinstance(result, errors.DunlinError) and not isinstance(operations[index], Get):
-                result = final_error(result, response.is_repeat)
-            results[index] = result
-        return len(response.body)
 
     def apply(self, operation: Increment | Touch) -> Steps[Result]:
         """Runs an operation that has no route of its own, and raises its error."""
@@ -434,7 +399,7 @@ class Operations:
         }
         writes = any(not isinstance(operation, Get) for operation in (*then, *otherwise))
         body = json.dumps(txn).encode()
-        sender = self if _succeeds_only_once(compare, then) else self._repeating_only_idempotent(then)
+        sender = self if _succeeds_only_once(compare, then) else self.repeating_only_idempotent(then)
         if any(not isinstance(operation, Get) for operation in otherwise):
             # A repetition could apply the writes of both branches.
             sender = self.with_options(repeat_writes=False)
@@ -443,11 +408,12 @@ class Operations:
             return (yield from sender.send("POST", "/txn", body=body, key=key_bytes(then[0].key)))
         if not writes:
             sender = replace(sender, idempotency_key=None)
-        yield from self._check_strong([*compare, *then, *otherwise])
+        yield from self.check_strong([*compare, *then, *otherwise])
         sender = sender.with_options(r=None, w=None, sloppy=None)
         return (yield from sender.send("POST", "/txn", body=body, writes=writes))
 
-    def _repeating_only_idempotent(self, operations: Sequence[Operation]) -> Operations:
+    def repeating_only_idempotent(self, operations: Sequence[Operation]) -> Operations:
+        """Returns the operations for a request with these writes."""
         if any(isinstance(operation, Increment | Patch) for operation in operations):
             return self.with_options(repeat_writes=False)
         return self
@@ -456,7 +422,7 @@ class Operations:
         """Fetches the next page of a listing or a query, which may be short or empty."""
         sender = self
         # A listing accepts `r=1` for strong keys, and can then miss an acknowledged write.
-        if str(self.options.r) in ("1", "one") and self.nodes.strong_keys.predict(key_bytes(listing.prefix)):
+        if str(self.options.r) in ("1", "one") and (yield from self.is_strong(key_bytes(listing.prefix))):
             sender = self.with_options(r=None)
         if listing.is_query():
             body = json.dumps(listing.body(PAGE_ITEMS)).encode()
@@ -502,6 +468,7 @@ class Operations:
         rounds: int = 1,
         prefix: str | bytes = "",
         key: bytes | None = None,
+        combines: bool = False,
     ) -> Steps[Response]:
         """Sends a request with the options' query parameters, as part of the active transaction if there is one."""
         options = self.options
@@ -521,6 +488,7 @@ class Operations:
             request.idempotency_key = self.nodes.automatic_keys.generate(key)
         if not path.startswith("/transactions") and (transaction := self.active_transaction()):
             return self._send_in(transaction, request, is_batch=path == "/batch")
+        request.is_combinable = combines
         request.protects_strong_key = is_protected and request.idempotency_key is None
         has_quorum = options.r is not None or options.w is not None or options.sloppy is not None
         if has_quorum and (quorum := self._quorum_query(listing=(method, path) in LISTINGS)):
@@ -549,10 +517,11 @@ class Operations:
                 raise errors.TransactionNotFound("the transaction has ended or expired", status=404)
             if response.status == 409:
                 raise errors.TransactionConflict("the transaction has lost its exclusive prefix", status=409)
-            self._record_reads([request.key])
+            self.record_reads([request.key])
         return response
 
-    def _record_reads(self, keys: Iterable[bytes]) -> None:
+    def record_reads(self, keys: Iterable[bytes]) -> None:
+        """Notes keys that the active transaction has read."""
         if (transaction := self.active_transaction()) and transaction.reads is not None:
             transaction.reads.extend(keys)
 
@@ -573,25 +542,3 @@ def _succeeds_only_once(compare: Sequence[Compare], then: Sequence[Operation]) -
     stored = {key_bytes(each.key) for each in then if isinstance(each, Put | Patch | Increment)}
     stored -= {key_bytes(each.key) for each in then if isinstance(each, Delete)}
     return any(key_bytes(each.key) in stored for each in compare if each.exists is False or each.revision is not None)
-
-
-def _raise_first_failure(results: Sequence[Result]) -> None:
-    """Keeps a transaction from committing a part of a batch unnoticed. A false condition is not a failure."""
-    for result in results:
-        is_false_condition = isinstance(result, errors.PreconditionFailed | errors.PatchTestFailed)
-        if isinstance(result, errors.DunlinError) and not is_false_condition:
-            raise result
-
-
-def _may_have_written(operation: Operation, result: Result) -> bool:
-    if isinstance(result, errors.DunlinError):
-        return isinstance(result, errors.OutcomeUnknown)
-    return not isinstance(operation, Get)
-
-
-def _is_omitted_read(operation: Operation, result: Result) -> bool:
-    return isinstance(operation, Get) and isinstance(result, errors.Overloaded)
-
-
-def _is_quorum_refused(result: Result) -> bool:
-    return isinstance(result, errors.DunlinError) and is_quorum_of_strong_key(result.members)

@@ -1,50 +1,39 @@
-"""Predicts whether a key is strong from the responses for similar keys. Only admins may list the namespaces."""
+"""Tells from `GET /cluster/namespaces` which keys are strong."""
 
 from __future__ import annotations
 
-MAX_FOLDERS = 256
-"""Further folders are grouped by their first byte, so that few writes need a request to find out."""
+import math
+import time
+from collections.abc import Mapping, Sequence
+from typing import Any
+from urllib.parse import unquote_to_bytes
 
-MAX_GROUPS = 4096
-"""The client forgets all groups at this number."""
-
-SHAPE = bytes.maketrans(b"123456789:", b"000000000/")
-"""Makes all digits alike, and all separators."""
+MAX_AGE_SECONDS = 10.0
+"""How long the client relies on a list of namespaces, unless a response contradicts it."""
 
 
 class StrongKeys:
-    """Groups keys by folder. A group with keys of both kinds is divided by the next byte.
-
-    A wrong prediction is safe: the write has a needless idempotency key, or can end with an unknown outcome.
-    """
+    """The prefixes of the strong namespaces. A race between threads causes at most another request."""
 
     def __init__(self) -> None:
-        self._samples: dict[bytes, tuple[bytes, bool]] = {}
-        self._divided: set[bytes] = set()
+        self._prefixes: tuple[bytes, ...] = ()
+        self._expires_at = -math.inf
 
-    def predict(self, key: bytes) -> bool | None:
-        """Returns whether a key is strong, or `None` if no similar key has had a response."""
-        sample = self._samples.get(self._group(key))
-        return None if sample is None else sample[1]
+    def includes(self, key: bytes) -> bool | None:
+        """Returns whether a key is strong, or `None` if the list must be fetched."""
+        return key.startswith(self._prefixes) if time.monotonic() < self._expires_at else None
 
-    def record(self, key: bytes, *, is_strong: bool) -> None:
+    def update(self, namespaces: Sequence[Mapping[str, Any]]) -> None:
+        """Takes the list of a response."""
+        strong = (each["prefix"] for each in namespaces if each.get("consistency") == "strong")
+        self._prefixes = tuple(map(unquote_to_bytes, strong))
+        self._expires_at = time.monotonic() + MAX_AGE_SECONDS
+
+    def observe(self, key: bytes, *, is_strong: bool) -> None:
         """Takes the kind of a key from a response."""
-        if len(self._samples) + len(self._divided) >= MAX_GROUPS:
-            self._samples.clear()
-            self._divided.clear()
-        group = self._group(key)
-        other, is_other_strong = self._samples.setdefault(group, (key, is_strong))
-        if is_other_strong != is_strong:
-            starts = (key[:length] for length in range(len(group), len(key) + 1))
-            self._divided.update(start for start in starts if other.startswith(start))
-            self._samples[self._group(other)] = (other, is_other_strong)
-            self._samples[self._group(key)] = (key, is_strong)
+        if key.startswith(self._prefixes) != is_strong:
+            self.expire()
 
-    def _group(self, key: bytes) -> bytes:
-        # The folder ends at the last separator before any digit. Digits are usually part of an id, not of a namespace.
-        group = key[: key.translate(SHAPE).partition(b"0")[0].rfind(b"/") + 1]
-        if group not in self._samples and len(self._samples) >= MAX_FOLDERS:
-            group = key[:1]
-        while group in self._divided and group != key:
-            group = key[: len(group) + 1]
-        return group
+    def expire(self) -> None:
+        """Makes the next write fetch the list."""
+        self._expires_at = -math.inf

@@ -47,6 +47,9 @@ from .values import (
 OCTET_STREAM = "application/octet-stream"
 META = "dunlin-meta-"
 STORED_HEADERS = ("cache-control", "content-disposition", "content-encoding", "content-language")
+RESULT_HEADERS = {
+    name: "dunlin-" + name.replace("_", "-") for name in ("context", "acks", "hinted", "expires_at", "revision")
+}
 
 SIMPLE_BYTES = (string.ascii_letters + string.digits + "-_.~/:").encode()
 """The bytes of the usual keys, which are encoded faster than by `quote`."""
@@ -337,9 +340,34 @@ def result_of(operation: Operation, members: Mapping[str, Any]) -> Result:
         return entry_of({**members, "siblings": [members]})
     if isinstance(operation, Increment):
         return int(members["value"])
-    names = ["context", "acks", "hinted", "expires_at", "revision"]
-    headers = {"dunlin-" + name.replace("_", "-"): str(members[name]) for name in names if name in members}
-    return written(operation.key, Response(status, headers, b""), is_delete=isinstance(operation, Delete))
+    response = Response(status, headers_of_result(members), b"")
+    return written(operation.key, response, is_delete=isinstance(operation, Delete))
+
+
+def headers_of_result(members: Mapping[str, Any]) -> dict[str, str]:
+    """Returns the headers that a write in a batch would have had alone."""
+    return {header: str(members[name]) for name, header in RESULT_HEADERS.items() if name in members}
+
+
+def entry_of_result(key: str | bytes, members: Mapping[str, Any]) -> Entry:
+    """Parses the result of a read that has shared a batch. The entry is the same as that of a GET."""
+    context, revision = members["context"], members.get("revision")
+    if members["status"] == 404:
+        return Entry(key_text(key), context, (), revision=revision, _is_absent=True)
+    stored = dict(members.get("headers", ()))
+    if stored.get("cache-control") == "no-cache":
+        del stored["cache-control"]
+    fields = {
+        "value": _bytes(members, "value"),
+        "content_type": members["content_type"],
+        "metadata": dict(members.get("metadata", ())),
+        "modified": _time(members["modified"][: len("2000-01-01T00:00:00")] + "Z"),
+        "expires_at": _time(members.get("expires_at")),
+        "id": None,
+        "node": None,
+        "headers": stored,
+    }
+    return Entry(key_text(key), context, (from_fields(Sibling, fields),), revision=revision)
 
 
 def sibling_of(members: Mapping[str, Any]) -> Sibling:

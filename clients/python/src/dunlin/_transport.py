@@ -1,4 +1,4 @@
-"""One blocking connection, which an exception may interrupt at any point.
+"""Blocking connections, which an exception may interrupt at any point.
 
 The connections of HTTP libraries do not allow that. They deadlock if a signal handler raises while one of their locks
 is held, and they report a handler's `TimeoutError` as a network failure.
@@ -13,12 +13,94 @@ import socket
 import ssl
 import time
 from collections.abc import Callable
+from contextlib import suppress
+from typing import TypeVar
 
-from ._http import CONNECT_SECONDS, IDLE_SECONDS, READ_BYTES, Message, Reply, Server, TransportError, poller
+from ._http import (
+    CHECK_SECONDS,
+    CONNECT_SECONDS,
+    FROZEN,
+    IDLE_SECONDS,
+    READ_BYTES,
+    Call,
+    Message,
+    PoolSettings,
+    Received,
+    Reply,
+    Server,
+    TransportError,
+    message_of,
+    poller,
+)
 from ._process import is_from_signal_handler
 
+A = TypeVar("A")
+T = TypeVar("T")
+IsFrozen = Callable[[], bool]
 
-class Transport:
+
+class Http:
+    """The connections of one process. `is_frozen` probes the node of a request that has to wait.
+
+    A request owns its connection, and returns it only after a complete response. An interrupted request therefore
+    cannot leave its response for another one.
+    """
+
+    def __init__(self, settings: PoolSettings) -> None:
+        self._settings = settings
+        self._idle: dict[str, list[Stream]] = {}
+
+    def exchange(self, call: Call, is_frozen: IsFrozen | None) -> Received:
+        """Sends a request, and returns its whole response."""
+        origin = call.server.origin
+        stream = self.open(call, is_frozen)
+        try:
+            received = Received(stream.status, stream.headers, stream.read_all())
+        except BaseException:
+            stream.close()
+            raise
+        self._idle[origin].append(stream)
+        self._trim(origin, 0 if self._settings.is_closed else self._settings.max_idle_per_url)
+        return received
+
+    def open(self, call: Call, is_frozen: IsFrozen | None) -> Stream:
+        """Sends a request, and returns its connection once the headers of the response have arrived."""
+        stream = self._take(call.server.origin)
+        try:
+            stream.send(message_of(call), is_frozen)
+        except BaseException:
+            stream.close()
+            raise
+        return stream
+
+    def distrust(self, call: Call) -> None:
+        """Stops reusing the connection of a request, so that a load balancer can choose another server."""
+        self._trim(call.server.origin, 0)
+
+    def close(self) -> None:
+        """Closes the idle connections. Requests in progress close their own."""
+        for origin in self._idle.copy():
+            self._trim(origin, 0)
+
+    def _take(self, origin: str) -> Stream:
+        idle = self._idle.setdefault(origin, [])
+        while True:
+            try:
+                stream = idle.pop()
+            except IndexError:
+                return Stream(self._settings.tls)
+            if stream.is_reusable():
+                return stream
+            stream.close()
+
+    def _trim(self, origin: str, limit: int) -> None:
+        while len(self._idle[origin]) > limit:
+            # Another thread may take the last connection.
+            with suppress(IndexError):
+                self._idle[origin].pop(0).close()
+
+
+class Stream:
     """Sends one request at a time to one server. It connects for the first one."""
 
     _is_readable: Callable[[], object]
@@ -28,15 +110,20 @@ class Transport:
         self._socket: socket.socket | None = None
         self._reply = Reply()
         self._used_at = -math.inf
+        self._is_frozen: IsFrozen | None = None
+        self._read_timeout = 0.0
+        self.status = 0
+        self.headers: dict[str, str] = {}
 
     def is_reusable(self) -> bool:
         """Returns whether a connection that has received a complete response can take another request."""
         is_recent = time.monotonic() < self._used_at + IDLE_SECONDS
         return is_recent and self._reply.keeps_connection and not self._is_readable()
 
-    def send(self, message: Message) -> Reply:
-        """Sends a request, and returns the response once its headers have arrived."""
+    def send(self, message: Message, is_frozen: IsFrozen | None) -> None:
+        """Sends a request, and waits for the headers of its response."""
         connection = None
+        self._is_frozen, self._read_timeout = is_frozen, message.read_timeout
         try:
             connection = self._socket or self._connect(message.server)
             self._reply.expect(message)
@@ -47,19 +134,21 @@ class Transport:
                 raise
             raise TransportError(error, sent=connection is not None) from error
         while not self._reply.status:
-            self.receive()
-        return self._reply
+            self._receive()
+        self.status, self.headers = self._reply.status, self._reply.headers
 
-    def receive(self) -> None:
-        """Waits for more of an incomplete response."""
-        assert self._socket is not None
-        try:
-            data = self._socket.recv(READ_BYTES)
-        except OSError as error:
-            if is_from_signal_handler(error):
-                raise
-            raise TransportError(error) from error
-        self._reply.feed(data)
+    def read(self) -> bytes:
+        """Returns the next part of the body, which is empty at its end."""
+        while not self._reply.pieces and not self._reply.is_complete:
+            self._receive()
+        return self._reply.take()
+
+    def read_all(self) -> bytes:
+        """Returns the rest of the body."""
+        while not self._reply.is_complete:
+            self._receive()
+        self._is_frozen = None
+        return self._reply.take()
 
     def close(self) -> None:
         """Closes the descriptor without a TCP or TLS shutdown, because a parent process may still use the socket."""
@@ -77,14 +166,36 @@ class Transport:
         return self._socket
 
     def _write(self, connection: socket.socket, message: Message) -> None:
-        # Setting a timeout is a system call.
-        if connection.gettimeout() != message.write_timeout:
-            connection.settimeout(message.write_timeout)
         try:
             for piece in message.pieces:
-                connection.sendall(piece)
+                while (sent := self._wait(connection, connection.send, piece, message.write_timeout)) < len(piece):
+                    piece = piece[sent:]
         except (ConnectionError, ssl.SSLError):
             # A server that refuses the request may close the connection early. Its response is still readable.
             self._used_at = -math.inf
-        if message.read_timeout != message.write_timeout:
-            connection.settimeout(message.read_timeout)
+
+    def _receive(self) -> None:
+        assert self._socket is not None
+        try:
+            data = self._wait(self._socket, self._socket.recv, READ_BYTES, self._read_timeout)
+        except OSError as error:
+            if is_from_signal_handler(error):
+                raise
+            raise TransportError(error) from error
+        self._reply.feed(data)
+
+    def _wait(self, connection: socket.socket, transfer: Callable[[A], T], argument: A, timeout: float) -> T:
+        """Calls `transfer`, and probes the node while that makes no progress."""
+        interval = timeout if self._is_frozen is None else CHECK_SECONDS
+        # Setting a timeout is a system call.
+        if connection.gettimeout() != interval:
+            connection.settimeout(interval)
+        deadline = time.monotonic() + timeout
+        while True:
+            try:
+                return transfer(argument)
+            except TimeoutError as error:
+                if self._is_frozen is None or time.monotonic() >= deadline or is_from_signal_handler(error):
+                    raise
+            if self._is_frozen() and not self._is_readable():
+                raise TransportError(FROZEN)

@@ -103,7 +103,7 @@ class Watch:
         return events
 
     def _deliver(self, after: float) -> Steps[Response]:
-        request = Request("GET", self._path, MAX_SILENCE_SECONDS, {"last-event-id": self._cursor})
+        request = Request("GET", self._path, MAX_SILENCE_SECONDS, {"last-event-id": self._cursor}, is_stream=True)
         return deliver(request, self._nodes, self._options, after)
 
     def _parse(self, block: str) -> Event | None:

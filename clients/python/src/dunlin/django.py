@@ -25,7 +25,21 @@ from ._client import Client
 from ._delivery import Options
 from ._siblings import read_all_siblings
 from ._translation import MIN_DURATION_SECONDS
-from .values import Compare, Condition, Delete, Entry, Get, Increment, Put, PutTtl, Sibling, Written, shown_key
+from .values import (
+    Compare,
+    Condition,
+    Delete,
+    Entry,
+    Get,
+    Increment,
+    Operation,
+    Put,
+    PutTtl,
+    Result,
+    Sibling,
+    Written,
+    shown_key,
+)
 
 __all__ = ["DunlinCache"]
 
@@ -186,7 +200,7 @@ class DunlinCache(BaseCache):
         stored_key = self._stored_key(key, version)
         try:
             # An eventual key refuses the transaction, which leaves the outcome unknown if an earlier attempt was lost.
-            if _is_int64(delta) and self._db._operations.nodes.strong_keys.predict(stored_key.encode()):
+            if _is_int64(delta) and self._db._run(self._db._operations.is_strong(stored_key.encode())):
                 # A full namespace accepts an update that does not grow the value.
                 with suppress(errors.NotStrong, errors.NotIncrementable, errors.QuotaExceeded):
                     return self._increment_on_server(stored_key, delta)
@@ -207,7 +221,7 @@ class DunlinCache(BaseCache):
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         gets = {key: Get(self._stored_key(key, version)) for key in keys}
         found = {}
-        for key, result in zip(gets, self._db.batch(gets.values()), strict=True):
+        for key, result in zip(gets, _try_all(self._db, gets.values()), strict=True):
             if not isinstance(result, Entry) or result.truncated:
                 found.update(super().get_many([key], version))
             elif result:
@@ -229,7 +243,7 @@ class DunlinCache(BaseCache):
 
         def attempt(conditions: dict[Any, Condition]) -> None:
             unwritten = {key: replace(puts[key], only_if=conditions[key]) for key in conditions if key in pending}
-            for key, result in zip(unwritten, self._writer().batch(unwritten.values()), strict=True):
+            for key, result in zip(unwritten, _try_all(self._writer(), unwritten.values()), strict=True):
                 if isinstance(result, Written):
                     del pending[key]
                 elif isinstance(result, errors.OutcomeUnknown):
@@ -252,7 +266,7 @@ class DunlinCache(BaseCache):
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
         deletes = {key: Delete(self._stored_key(key, version), only_if=Condition.PRESENT) for key in keys}
-        for key, result in zip(deletes, self._writer().batch(deletes.values()), strict=True):
+        for key, result in zip(deletes, _try_all(self._writer(), deletes.values()), strict=True):
             if not isinstance(result, Written | errors.PreconditionFailed):
                 self.delete(key, version)
 
@@ -390,6 +404,11 @@ def _shared_client(urls: str | Sequence[str], options: dict[str, Any]) -> Client
         if _clients.setdefault(configuration, client) is client:
             atexit.register(client.close)
     return _clients[configuration]
+
+
+def _try_all(db: Client, operations: Iterable[Operation]) -> Sequence[Result]:
+    """Runs a batch without repeating its failed operations, and returns their errors."""
+    return db._run(replace(db._operations, retries_operations=False).batch([*operations]))
 
 
 def _read(db: Client, stored_key: str) -> Entry:

@@ -1,0 +1,244 @@
+"""Sends the concurrent gets, or puts and deletes, of one event loop to their node as one batch."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import math
+import time
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, TypeAlias
+from urllib.parse import unquote
+
+from ._batches import BATCH_CONCURRENCY
+from ._delivery import Attempt, ConnectionFailure, Outcome, Request, Response
+from ._translation import META, STORED_HEADERS, headers_of_result
+
+MAX_IN_FLIGHT = 2
+"""While this many requests are in flight, further calls wait for one of them, and so for each other."""
+
+MAX_WAIT_SECONDS = 0.002
+"""The longest such wait."""
+
+LATE_SECONDS = 0.2
+"""A batch of reads that is this late has a slow key or large values, so each read is repeated alone."""
+
+PAUSE_SECONDS = 10.0
+"""A write cannot be repeated. After a batch that has met a slow key, writes are sent alone for this long."""
+
+DURATION_STEP_SECONDS = 0.01
+"""Each response can double the estimate of the usual duration, and add this much."""
+
+Exchange: TypeAlias = Callable[[Attempt], Awaitable[Outcome]]
+
+Waiter: TypeAlias = "asyncio.Future[Outcome | None]"
+"""Receives the outcome of a call, or `None` if the call must be sent alone."""
+
+
+@dataclass(slots=True)
+class Group:
+    """The calls that share an operation, which are reads of one key or a single write."""
+
+    attempt: Attempt
+    waiters: list[Waiter]
+
+
+@dataclass(slots=True)
+class Batch:
+    """Calls by their keys, and their request once it has started."""
+
+    exchange: Exchange
+    groups: dict[bytes | None, Group] = field(default_factory=dict)
+    task: asyncio.Task[None] | None = None
+
+    def settle(self, outcome: Outcome | None) -> None:
+        for group in self.groups.values():
+            _settle(group, outcome)
+
+    def end_if_abandoned(self) -> None:
+        if self.task is not None and all(each.done() for group in self.groups.values() for each in group.waiters):
+            self.task.cancel()
+
+
+@dataclass(slots=True)
+class Lane:
+    """The calls that can share a request: they have the same node and parameters, and all read or all write."""
+
+    name: tuple[str, str, bool]
+    next: Batch | None = None
+    flush: asyncio.Handle | None = None
+    in_flight: int = 0
+
+
+class Combiner:
+    """`max_connections` also bounds the calls that wait here."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._lanes: dict[tuple[str, str, bool], Lane] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._usual_seconds = 0.0
+        self._paused_until = -math.inf
+        self._last_caller = 0
+
+    async def send(self, attempt: Attempt, exchange: Exchange) -> Outcome:
+        """Makes an attempt, which must be a plain GET, PUT or DELETE of a key."""
+        request = attempt.request
+        if request.writes and time.monotonic() < self._paused_until:
+            return await exchange(attempt)
+        name = (attempt.url, _split_ttl(request.path)[0], request.writes)
+        caller, self._last_caller = self._last_caller, id(asyncio.current_task())
+        # A task that makes one call after another does not have to wait for a turn of the loop.
+        if self._lanes or caller != self._last_caller:
+            batch, waiter = self._join(self._lane(name), attempt, exchange)
+            try:
+                if (outcome := await waiter) is not None:
+                    return outcome
+            except asyncio.CancelledError:
+                batch.end_if_abandoned()
+                raise
+        lane, started = self._lane(name), time.monotonic()
+        lane.in_flight += 1
+        try:
+            return await exchange(attempt)
+        finally:
+            self._ended(lane, started)
+
+    def _lane(self, name: tuple[str, str, bool]) -> Lane:
+        return self._lanes.get(name) or self._lanes.setdefault(name, Lane(name))
+
+    def _join(self, lane: Lane, attempt: Attempt, exchange: Exchange) -> tuple[Batch, Waiter]:
+        key, waiter = attempt.request.key, self._loop.create_future()
+        # A node would run two writes of one key in sequence.
+        if lane.next is not None and attempt.request.writes and key in lane.next.groups:
+            self._start(lane)
+        if lane.next is None:
+            lane.next = Batch(exchange)
+            if lane.in_flight < MAX_IN_FLIGHT:
+                lane.flush = self._loop.call_soon(self._flush, lane)
+            else:
+                lane.flush = self._loop.call_later(MAX_WAIT_SECONDS, self._flush, lane)
+        batch = lane.next
+        batch.groups.setdefault(key, Group(attempt, [])).waiters.append(waiter)
+        if len(batch.groups) == BATCH_CONCURRENCY:
+            self._flush(lane)
+        return batch, waiter
+
+    def _flush(self, lane: Lane) -> None:
+        self._start(lane)
+        if not lane.in_flight:
+            del self._lanes[lane.name]
+
+    def _start(self, lane: Lane) -> None:
+        batch, lane.next = lane.next, None
+        if batch is None or lane.flush is None:
+            return
+        lane.flush.cancel()
+        if sum(len(group.waiters) for group in batch.groups.values()) == 1:
+            batch.settle(None)
+            return
+        lane.in_flight += 1
+        started = time.monotonic()
+        batch.task = self._loop.create_task(self._run(batch, lane.name[1]))
+        self._tasks.add(batch.task)
+
+        # Unlike a `finally`, this also runs if the task is canceled before it starts.
+        def end(task: asyncio.Task[None]) -> None:
+            self._tasks.discard(task)
+            reason = "the batch was canceled" if task.cancelled() else repr(task.exception())
+            batch.settle(ConnectionFailure(sent=True, reason=reason))
+            self._ended(lane, started)
+
+        batch.task.add_done_callback(end)
+
+    def _ended(self, lane: Lane, started: float) -> None:
+        self._usual_seconds = min(time.monotonic() - started, 2 * self._usual_seconds + DURATION_STEP_SECONDS)
+        lane.in_flight -= 1
+        self._flush(lane)
+
+    async def _run(self, batch: Batch, query: str) -> None:
+        groups = [group for group in batch.groups.values() if not all(each.done() for each in group.waiters)]
+        if not groups:
+            return
+        url, first = groups[0].attempt.url, groups[0].attempt.request
+        body = json.dumps({"ops": [_operation_of(group.attempt.request) for group in groups]}).encode()
+        request = Request("POST", f"/batch?{query}", first.timeout, body=body, writes=first.writes)
+        started, usual = time.monotonic(), 2 * self._usual_seconds
+        timer = None if first.writes else self._loop.call_later(LATE_SECONDS + usual, _separate, batch)
+        try:
+            outcome = await batch.exchange(Attempt(url, request, 0.0))
+        finally:
+            if timer is not None:
+                timer.cancel()
+        if first.writes and time.monotonic() - started > first.timeout / 2 + usual:
+            self._paused_until = time.monotonic() + PAUSE_SECONDS
+        for group, own in zip(groups, _outcomes(outcome, len(groups), writes=first.writes), strict=True):
+            _settle(group, own)
+
+
+def _settle(group: Group, outcome: Outcome | None) -> None:
+    for waiter in group.waiters:
+        if not waiter.done():
+            waiter.set_result(outcome)
+
+
+def _separate(batch: Batch) -> None:
+    batch.settle(None)
+    batch.end_if_abandoned()
+
+
+def _split_ttl(path: str) -> tuple[str, str]:
+    """Returns the query of a request without `ttl`, and that."""
+    before, _, rest = path.partition("?")[2].partition("&ttl=")
+    ttl, separator, after = rest.partition("&")
+    return before + separator + after, ttl
+
+
+def _operation_of(request: Request) -> dict[str, Any]:
+    key = request.key or b""
+    operation: dict[str, Any] = {"op": request.method.lower()}
+    if key.isascii():
+        operation["key"] = key.decode()
+    else:
+        operation["key_b64"] = base64.b64encode(key).decode()
+    if request.body is not None:
+        operation["value_b64"] = base64.b64encode(request.body).decode()
+        if ttl := _split_ttl(request.path)[1]:
+            operation["ttl"] = unquote(ttl)
+    for name, text in request.headers.items():
+        if name in STORED_HEADERS:
+            operation.setdefault("headers", {})[name] = text
+        elif name.startswith(META):
+            operation.setdefault("metadata", {})[name.removeprefix(META)] = text
+        else:
+            operation[name.removeprefix("dunlin-").replace("-", "_")] = text
+    return operation
+
+
+def _outcomes(outcome: Outcome, count: int, *, writes: bool) -> Sequence[Outcome | None]:
+    """Divides the outcome of a batch. If it was refused as a whole, as by a proxy, its calls may succeed alone."""
+    if isinstance(outcome, ConnectionFailure):
+        is_refused = outcome.status is not None and not outcome.sent
+        return [None if is_refused else outcome] * count
+    if outcome.status != 200:
+        return [outcome if outcome.status >= 500 else None] * count
+    results = outcome.json().get("results", [])
+    if len(results) != count:
+        return [ConnectionFailure(sent=True, reason="the response is incomplete")] * count
+    return [_written(outcome, result) if writes else _read(outcome, result) for result in results]
+
+
+def _read(batch: Response, result: Mapping[str, Any]) -> Response | None:
+    """Alone, a read gets its whole error, its siblings, or the value that did not fit into the batch."""
+    if result["status"] not in (200, 404) or "truncated" in result:
+        return None
+    return Response(result["status"], batch.headers, b"", batch.url, result=result)
+
+
+def _written(batch: Response, result: Mapping[str, Any]) -> Response:
+    headers = headers_of_result(result)
+    headers["dunlin-node"] = batch.headers.get("dunlin-node", "")
+    body = json.dumps(result["problem"]).encode() if "problem" in result else b""
+    return Response(result["status"], headers, body, batch.url, result=result)
