@@ -1,15 +1,29 @@
 """A TCP proxy for each node, which makes the node appear frozen or dead."""
 
 import asyncio
+import base64
+import json
 import re
 import socket
 import threading
 from contextlib import contextmanager, suppress
 from urllib.parse import urlsplit
 
-# TypeScript reads with `POST /batch`.
-WRITE = re.compile(rb"(PUT|PATCH|DELETE) /|POST /(txn|locks/|uploads/[^ ]*/complete)")
+WRITE = re.compile(rb"(PUT|PATCH|DELETE) /(?!kv/companion)|POST /(txn|locks/|uploads/[^ ]*/complete)")
 REQUEST = re.compile(rb"[A-Z]+ /\S* HTTP/1\.1\r\n")
+
+
+def is_write(request):
+    """Returns whether the start of a request shows a write, other than that of a companion."""
+    if not request.startswith(b"POST /batch"):
+        return WRITE.match(request)
+    try:
+        operations = json.loads(request.partition(b"\r\n\r\n")[2])["ops"]
+    except ValueError:
+        return False
+    writes = [each for each in operations if each["op"] != "get"]
+    keys = [each["key"].encode() if "key" in each else base64.b64decode(each["key_b64"]) for each in writes]
+    return any(not key.startswith(b"companion") for key in keys)
 
 
 def bound_socket(port):
@@ -49,12 +63,19 @@ class Node:
         from_node, to_node = await asyncio.open_connection("127.0.0.1", self._target)
         transports = {to_client.transport, to_node.transport}
         self._transports |= transports
-        network, traps = self._network, []
+        network, traps, request = self._network, [], bytearray()
 
         async def on_request(data):
             if REQUEST.match(data):
+                request.clear()
                 network.requests.append(data.partition(b"\r\n\r\n")[0].decode())
-            if network.trap and WRITE.match(data):
+                if network.marked is None and network.mark and re.search(network.mark["mark"], network.requests[-1]):
+                    network.marked = self
+                    if network.mark.get("freeze"):
+                        await self.freeze()
+                        await self._running.wait()
+            request.extend(data)
+            if network.trap and is_write(request):
                 traps.append(network.trap)
                 network.trap = None
                 if traps[0].when == "before":
@@ -80,15 +101,19 @@ class Node:
 
 
 class Network:
-    """`trap` kills the node that gets the next write. `requests` has the head of each request."""
+    """`trap` kills the node that gets the next write. `requests` has the head of each request.
+
+    `marked` is the first node that gets a request which matches the step `mark`.
+    """
 
     def __init__(self, loop, urls):
         self._loop, self.trap, self.requests = loop, None, []
+        self.mark = self.marked = None
         self.nodes = [Node(self, url) for url in urls]
 
     def apply(self, fault, numbers=None):
         for number, node in enumerate(self.nodes, start=1):
-            if numbers is None or number in numbers:
+            if numbers is None or number in numbers or (node is self.marked and "marked" in numbers):
                 asyncio.run_coroutine_threadsafe(getattr(node, fault)(), self._loop).result()
 
 

@@ -49,13 +49,15 @@ const OPERATIONS = {
   async unlock() {
     await unlock();
   },
-  async next_event() {
-    return (await events.next()).value.type;
+  async next_event(_, { signal }) {
+    const { value } = await events.next();
+    signal?.throwIfAborted();
+    return value.type;
   },
 };
 
 async function run(call) {
-  const signal = call.deadline_ms && AbortSignal.timeout(call.deadline_ms);
+  const signal = call.deadline_ms ? AbortSignal.timeout(call.deadline_ms) : undefined;
   try {
     return { value: (await OPERATIONS[call.op](call, { signal })) ?? null };
   } catch (error) {
