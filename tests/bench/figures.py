@@ -167,8 +167,8 @@ def other_rows():
     return rows
 
 
-def client_rows():
-    return [line.strip("| ").split(" | ") for line in output_of(HERE / "clients/compare.py").splitlines()]
+def client_rows(*wrapper):
+    return [line.strip("| ").split(" | ") for line in output_of(*wrapper, HERE / "clients/compare.py").splitlines()]
 
 
 def describe_machine():
@@ -221,6 +221,7 @@ def main():
         "In memory": [[name, ratio(turns)] for name, turns in in_memory.items()],
         "Workload": others,
         "Call": client_rows(),
+        "64 concurrent callers": client_rows(HERE / "peers.py", "dynomite"),
     }
     page = BENCHMARKS.read_text()
     for heading, rows in tables.items():
