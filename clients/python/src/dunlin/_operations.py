@@ -277,8 +277,8 @@ class Operations:
         """Writes `body`, the encoded value of `put`, in one request."""
         headers, ttl = put_attributes(put)
         key = key_bytes(put.key)
-        is_small = len(body) <= MAX_COMBINED_BYTES
-        response = yield from self.send("PUT", path_of(key), ttl, headers, body, PUT_STATUSES, key=key, combines=is_small)
+        path, is_small = path_of(key), len(body) <= MAX_COMBINED_BYTES
+        response = yield from self.send("PUT", path, ttl, headers, body, PUT_STATUSES, key=key, combines=is_small)
         return written(put.key, response)
 
     def post(self, prefix: str | bytes | None, put: Put) -> Steps[Written]:
@@ -305,8 +305,8 @@ class Operations:
 
     def delete(self, delete: Delete) -> Steps[Written]:
         """Deletes a key."""
-        headers = conditions(delete)
-        response = yield from self.send("DELETE", path_of(delete.key), headers=headers, results=frozenset({204}), combines=True)
+        path, headers = path_of(delete.key), conditions(delete)
+        response = yield from self.send("DELETE", path, headers=headers, results=frozenset({204}), combines=True)
         return written(delete.key, response, is_delete=True)
 
     def delete_prefix(self, prefix: str | bytes, progress: Callable[[int], object] | None) -> Steps[int]:
