@@ -13,7 +13,7 @@ use dunlin_http::{BodyBudget, HttpLimits, HttpState, serve};
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::Actor;
 use dunlin_model::policy::Policies;
-use dunlin_runtime::handle::{CoreHandle, CoreRequest};
+use dunlin_runtime::handle::{CoreHandle, CoreRequest, REQUEST_QUEUE_CAPACITY};
 use dunlin_service::auth::{AnonymousAccess, Authenticator};
 use hyper::header::HeaderName;
 use std::collections::BTreeMap;
@@ -153,7 +153,7 @@ pub(crate) async fn start(
     bodies: usize,
     is_running: bool,
 ) -> (Api, oneshot::Sender<()>, tokio::task::JoinHandle<()>) {
-    let (commands, requests) = mpsc::channel::<CoreRequest>(if is_running { 64 } else { 1 });
+    let (commands, requests) = mpsc::channel::<CoreRequest>(if is_running { REQUEST_QUEUE_CAPACITY } else { 1 });
     let (status, watched) = watch::channel(Arc::new(status()));
     let core = Arc::new(Mutex::new(FakeCore::default()));
     let running = FakeCore::run(Arc::clone(&core), requests, system_wall_clock);
