@@ -70,7 +70,7 @@ test *args:
 sweeps *args:
     DUNLIN_EXHAUSTIVE=1 cargo test --profile sim -p dunlin-sim --test simulation -- --include-ignored {{args}}
 
-# Test the release binary from outside: conformance, openapi, python-client, typescript, clients, console, example, recipes, walkthrough (needs Python)
+# Test the release binary from outside: conformance, openapi, languages, python-client, typescript, clients, console, example, recipes, walkthrough (needs Python)
 [group("test")]
 black-box *suites:
     cargo build --release && tests/black_box.sh {{suites}}

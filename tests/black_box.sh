@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests a built `dunlin` binary from outside.
 #
-# Usage: tests/black_box.sh [conformance] [openapi] [python-client] [console] [example] [proxies] [alerts] [typescript] [clients] [recipes] [walkthrough]     (default: all)
+# Usage: tests/black_box.sh [conformance] [openapi] [languages] [python-client] [console] [example] [proxies] [alerts] [typescript] [clients] [recipes] [walkthrough]     (default: all)
 #        DUNLIN_OLD_BINARY=FILE tests/black_box.sh upgrade
 #        tests/black_box.sh traces     (needs a binary built with `--features otlp`)
 #
@@ -12,6 +12,7 @@
 # The clients suite builds the Rust client's runner with Cargo, unless DUNLIN_SCENARIO_RUNNER names it.
 # The argument `tools` only installs these programs, and needs no binary.
 # The recipes suite needs ccache and OpenTofu on the PATH, or micromamba to install them.
+# The languages suite needs Go 1.24 or micromamba, npm, and Debian's packages of a JDK and three libraries, which it installs as root.
 # The upgrade suite runs only if named. It needs the binary of the previous release.
 # DUNLIN_BINARY selects the binary (default: target/release/dunlin).
 set -euo pipefail
@@ -109,6 +110,18 @@ run() (
             --checks status_code_conformance,content_type_conformance,response_headers_conformance \
             --checks response_schema_conformance,unsupported_method,allow_header_conformance
         ;;
+    languages)
+        install 'openapi-generator-cli>=7.29,<8' 'openapi-python-client>=0.29,<0.30'
+        prepare_npm
+        install_packages default-jdk-headless libhttpmime-java libgeronimo-annotation-1.3-spec-java golang-gopkg-validator.v2-dev
+        PATH=$PWD/target/go/bin:$PATH
+        if ! go doc crypto/rand.Text &> /dev/null; then
+            hash micromamba || { echo "install Go 1.24 or later, or micromamba" >&2; exit 1; }
+            micromamba create --quiet --yes --prefix "$PWD/target/go" --channel conda-forge go-nocgo
+            hash -r
+        fi
+        CGO_ENABLED=0 "$tools/python" -m pytest --quiet tests/languages
+        ;;
     python-client)
         cd clients/python
         "$tools/python" -m pytest --quiet
@@ -170,7 +183,7 @@ run() (
     esac
 )
 
-[ $# -gt 0 ] || set -- conformance openapi python-client console example proxies alerts typescript clients recipes walkthrough
+[ $# -gt 0 ] || set -- conformance openapi languages python-client console example proxies alerts typescript clients recipes walkthrough
 for suite in "$@"; do
     printf '==> %s\n' "$suite"
     run "$suite"
