@@ -483,6 +483,10 @@ const SCENARIOS = {
     equal(await collect(db.changes({ key: "h/a", since: put.time })), [put, removal]);
     const later = await collect(db.changes({ prefix: "h/", cursor: start.next }));
     equal([start.changes.length, later.length], [0, 3]);
+    equal([start.lagMs, put.transactionChanges, put.touched], [0, 1, false]);
+    const shards = await Promise.all(["0/2", "1/2"].map((shard) => collect(db.changes({ prefix: "h/", shard }))));
+    equal(shards.flat().length, 4);
+    await fails(() => db.changes({ prefix: "h/", cursor: "A".repeat(100_000) }).next(), "parameter_invalid");
     await fails(() => later.find((change) => change.new?.truncated).new.value, "unreadable");
     await fails(() => later.find((change) => change.new?.size === 1).key, "unreadable");
     await fails(() => db.changes({ prefix: "h/", key: "h/a" }).next(), TypeError);

@@ -14,13 +14,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from dev_cluster import TIMEOUT_SECONDS, Cluster, dev_cluster, wait_until
+from dev_cluster import TIMEOUT_SECONDS, Cluster, wait_until
 from proxy import Call, Reply, proxy
 from test_watch import has_watcher
 
 from dunlin import AsyncClient, Client, Delete, Put, errors
 
-HISTORY = {"consistency": "strong", "history_ms": 3_600_000}
+HISTORY: dict[str, Any] = {"consistency": "strong", "history_ms": 3_600_000}
 
 
 def test_changes_have_their_values_and_resume_at_a_cursor(db: Any, key: str) -> None:
@@ -41,7 +41,10 @@ def test_changes_have_their_values_and_resume_at_a_cursor(db: Any, key: str) -> 
     assert (large.new.truncated, large.new.size) == (True, (1 << 20) + 1)
     with pytest.raises(errors.ValueOmitted):
         _ = large.new.value
-    assert start.changes == []
+    assert (start.changes, start.lag_ms, delete.transaction_changes, put.touched) == ([], 0, 2, False)
+    assert sum(len([*db.changes(prefix, shard=f"{index}/3")]) for index in range(3)) == 4
+    with pytest.raises(errors.DunlinError, match="is not from the same prefix"):
+        [*db.changes(prefix, cursor="A" * 100_000)]
     assert len([*db.changes(prefix, cursor=start.next, since="now", page_size=2)]) == 3
     since = put.time.astimezone(timezone(timedelta(hours=5)))
     assert [*db.changes(key=prefix + "a", since=since)] == [put, delete]
@@ -85,47 +88,49 @@ def test_follower_leaves_the_connections_to_others_and_survives_a_kill(own_clust
     asyncio.run(asyncio.wait_for(follow(), TIMEOUT_SECONDS))
 
 
-def test_worker_of_the_guide_handles_each_change_once_through_kills() -> None:
+def test_workers_of_the_guide_handle_each_change_once_through_kills(own_cluster: Cluster) -> None:
     guide = (Path(__file__).parents[3] / "docs/guide/history.md").read_text()
     [recipe] = re.findall(r"```python\n(.*?)```", guide, re.DOTALL)
     commits: queue.Queue[tuple[Call, queue.Queue[Reply]]] = queue.Queue()
     expected: Counter[str] = Counter()
+    url = own_cluster.urls[0]
 
     def hold_commits(call: Call) -> Reply:
-        if not call.path.startswith("/txn"):
+        if not call.path.startswith("/txn") or b"increment" not in call.body:
             return call.forward(url)
         reply: queue.Queue[Reply] = queue.Queue()
         commits.put((call, reply))
         return reply.get(timeout=TIMEOUT_SECONDS)
 
-    def start(at: str) -> subprocess.Popen[bytes]:
-        command = [sys.executable, "-c", recipe.replace("Client()", f"Client({at!r})")]
+    def start(urls: list[str]) -> subprocess.Popen[bytes]:
+        command = [sys.executable, "-c", recipe.replace("Client()", f"Client({urls!r})")]
         worker = cleanup.enter_context(subprocess.Popen(command))
         cleanup.callback(worker.kill)
         return worker
 
-    def place_order() -> None:
-        key = f"orders/{expected.total()}"
+    def place_order(key: str) -> None:
         for state in ("placed", "paid", "shipped"):
             db.put(key, state)
             expected[state] += 1
         db.touch(key, 1000)
 
     def kill_at_commit() -> Call:
-        place_order()
-        worker = start(gateway.url)
+        place_order("orders/1")
+        worker = start([gateway.url])
         call, reply = commits.get(timeout=TIMEOUT_SECONDS)
         worker.kill()
         worker.wait()
         reply.put(Reply(502))
+        # This saves the time until the lock expires.
+        for lock in db.entries("strong/report/lock/"):
+            db.delete(lock.key)
         return call
 
     def counts() -> dict[str, int]:
         return {entry.key.rpartition("/")[2]: int(entry.text) for entry in db.entries("strong/report/count/")}
 
-    with dev_cluster("--nodes", "1") as cluster, proxy(hold_commits) as gateway, ExitStack() as cleanup:
-        [url] = cluster.urls
-        db = cleanup.enter_context(Client(url))
+    with proxy(hold_commits) as gateway, ExitStack() as cleanup:
+        db = cleanup.enter_context(Client(own_cluster.urls))
         db.set_namespace("orders/", **HISTORY)
         # One commit is lost, and one applies without a response.
         kill_at_commit()
@@ -135,11 +140,14 @@ def test_worker_of_the_guide_handles_each_change_once_through_kills() -> None:
         earlier, later = kill_at_commit(), kill_at_commit()
         assert b'"succeeded":true' in earlier.forward(url).body
         assert b'"succeeded":false' in later.forward(url).body
-        workers = [start(url), start(url)]
+        db.put(b"orders/\xff", b"\xfe")
+        db.put("orders/large", bytes((1 << 20) + 1))
+        expected["other"] = 2
+        workers = [start(own_cluster.urls), start(own_cluster.urls)]
         wait_until(lambda: counts() == expected)
-        for _ in range(10):
-            place_order()
-        db.put("orders/last", "last")
-        expected["last"] = 1
+        for number in range(10):
+            place_order(f"orders/{number}")
+            if number == 5:
+                own_cluster.kill("node1")
         wait_until(lambda: counts() == expected)
         assert [worker.poll() for worker in workers] == [None, None]

@@ -12,13 +12,15 @@ const PAGE_TIMEOUT_MS = 10_000;
 const WAIT_MS = 20_000;
 /** The least time between two fruitless waits. A node that shuts down ends them at once. */
 const MIN_WAIT_INTERVAL_MS = 100;
+/** A longer cursor is sent in a body. */
+const MAX_URL_CURSOR_LENGTH = 24 << 10;
 
 export interface ChangesOptions extends Abortable {
   /** It must be within one namespace with a history. */
   prefix?: string;
   /** Selects one key instead of a prefix. */
   key?: string;
-  /** The `next` of a page with the same prefix or key. It overrides `since`. */
+  /** The `next` of a page with the same prefix or key and shard. It overrides `since`. */
   cursor?: string;
   /** The default is the oldest change that is retained. `"now"` is the time of the first page. */
   since?: Date | "now";
@@ -26,6 +28,8 @@ export interface ChangesOptions extends Abortable {
   follow?: boolean;
   /** The maximum number of changes per page, from 1 to 1,000. The default is 100. */
   pageSize?: number;
+  /** `"I/N"` for part I of N, from 0 to N-1. The shards have each change once, and a key stays in one of them. */
+  shard?: string;
 }
 
 /** A value before or after a change. */
@@ -46,6 +50,10 @@ export type Change<T> = {
   caller?: string;
   /** An id that the writes of one transaction share. An expiry has none. */
   transaction?: string;
+  /** How many changes the transaction has in this history, over all shards. An expiry has none. */
+  transactionChanges?: number;
+  /** Whether the write has changed only the expiry. */
+  touched: boolean;
   /** The value that was replaced, unless the key had none. */
   previous?: ChangedValue<T>;
 } & ({ kind: "put"; new: ChangedValue<T> } | { kind: "delete" | "expire"; new?: undefined });
@@ -57,6 +65,8 @@ export interface ChangePage<T> {
   next: string;
   /** Whether the page has ended before the last change. */
   more: boolean;
+  /** The age of the oldest change after this page in milliseconds, or 0 if there is none. */
+  lagMs: number;
 }
 
 type StoredValue = Stored & { revision: number | bigint };
@@ -67,6 +77,8 @@ interface StoredChange extends StoredValue {
   time: string;
   caller?: string;
   transaction?: string;
+  transaction_changes?: number;
+  touched?: boolean;
   previous?: StoredValue;
 }
 
@@ -91,10 +103,13 @@ export async function* changePages<T>(
   let wait: number | undefined;
   while (true) {
     const due = performance.now() + MIN_WAIT_INTERVAL_MS;
+    const { cursor } = query;
+    const body = cursor && cursor.length > MAX_URL_CURSOR_LENGTH ? JSON.stringify({ cursor }) : undefined;
     const page = await transport.send({
-      method: "GET",
+      method: body ? "POST" : "GET",
       path: "/changes",
-      query: { ...query, wait: wait === undefined ? undefined : `${wait}ms` },
+      query: { ...query, cursor: body ? undefined : cursor, wait: wait === undefined ? undefined : `${wait}ms` },
+      body,
       effect: "none",
       timeout: PAGE_TIMEOUT_MS,
       wait,
@@ -102,10 +117,10 @@ export async function* changePages<T>(
       limit: wait === undefined ? undefined : null,
       retryFor,
       signal,
-      read: readJson<{ changes: StoredChange[]; next: string; more: boolean }>,
+      read: readJson<{ changes: StoredChange[]; next: string; more: boolean; lag_ms?: number }>,
     });
     const { next, more } = page;
-    yield { changes: page.changes.map(changeOf<T>), next, more };
+    yield { changes: page.changes.map(changeOf<T>), next, more, lagMs: page.lag_ms ?? 0 };
     if (!more && !follow) return;
     if (wait !== undefined && page.changes.length === 0) await pause(Math.max(0, due - performance.now()), signal);
     if (follow) retryFor = Infinity;
@@ -115,15 +130,16 @@ export async function* changePages<T>(
 }
 
 function queryOf(options: ChangesOptions): Record<string, string | undefined> {
-  checkFields(options, ["prefix", "key", "cursor", "since", "follow", "pageSize", "signal"]);
-  const { prefix, key, cursor, since, pageSize } = options;
+  checkFields(options, ["prefix", "key", "cursor", "since", "follow", "pageSize", "shard", "signal"]);
+  const { prefix, key, cursor, since, pageSize, shard } = options;
   if (prefix !== undefined && key !== undefined) throw new TypeError("pass either prefix or key, not both");
   if (prefix !== undefined) checkPrefix(prefix);
   if (key !== undefined && typeof key !== "string") throw new TypeError("a key must be a string");
   if (since !== undefined && since !== "now" && typeof since.toISOString !== "function") {
     throw new TypeError('since must be a Date or "now"');
   }
-  return { prefix, key, cursor, since: since === "now" ? since : since?.toISOString(), limit: pageSize?.toString() };
+  const start = since === "now" ? since : since?.toISOString();
+  return { prefix, key, cursor, shard, since: start, limit: pageSize?.toString() };
 }
 
 function changeOf<T>(item: StoredChange): Change<T> {
@@ -137,6 +153,8 @@ function changeOf<T>(item: StoredChange): Change<T> {
     time: new Date(item.time),
     caller: item.caller,
     transaction: item.transaction,
+    transactionChanges: item.transaction_changes,
+    touched: item.touched ?? false,
     new: item.kind === "put" ? valueOf<T>(item) : undefined,
     previous: item.previous && valueOf<T>(item.previous),
   };

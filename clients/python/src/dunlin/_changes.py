@@ -27,6 +27,9 @@ WAIT_SECONDS = 20.0
 MIN_WAIT_INTERVAL_SECONDS = 0.1
 """The least time between two fruitless waits. A node that shuts down ends them at once."""
 
+MAX_URL_CURSOR_LENGTH = 24 << 10
+"""A longer cursor is sent in a body."""
+
 Since: TypeAlias = datetime | Literal["now"]
 """The start of a reader without a cursor."""
 
@@ -79,6 +82,10 @@ class Change:
     """The value of a put."""
     previous: ChangedValue | None
     """The value that was replaced, unless the key had none."""
+    transaction_changes: int | None = None
+    """How many changes the transaction has in this history, over all shards. `None` for an expiry."""
+    touched: bool = False
+    """Whether the write has changed only the expiry."""
 
 
 @dataclass(frozen=True)
@@ -90,6 +97,8 @@ class ChangePage:
     """The cursor to store once the changes have been handled."""
     more: bool
     """Whether the page has ended before the last change."""
+    lag_ms: int = 0
+    """The age of the oldest change after this page, or 0 if there is none."""
 
 
 class ChangeReader:
@@ -104,14 +113,16 @@ class ChangeReader:
         since: Since | None,
         follow: bool,
         page_size: int,
+        shard: str | None,
     ) -> None:
         check_type("cursor", cursor, (str, NoneType), "str")
+        check_type("shard", shard, (str, NoneType), 'a str such as "0/4"')
         check_type("follow", follow, bool, "bool")
         check_type("page_size", page_size, int, "int")
         if key is not ... and prefix:
             raise ValueError("pass either prefix or key, not both")
         self._operations, self._follows, self._page_size = operations, follow, page_size
-        self._prefix = key_bytes(prefix)
+        self._prefix, self._shard = key_bytes(prefix), shard
         self._key = None if key is ... else key_bytes(key)
         self._start = {} if since is None else {"since": _since_text(since)}
         if cursor:
@@ -139,7 +150,8 @@ class ChangeReader:
         pause = max(0.0, started - time.monotonic())
         response = yield from deliver(self._request(timeout, wait), self._operations.nodes, options, pause)
         members = response.json()
-        page = ChangePage([*map(_change_of, members["changes"])], members["next"], members["more"])
+        changes = [*map(_change_of, members["changes"])]
+        page = ChangePage(changes, members["next"], members["more"], members.get("lag_ms", 0))
         if wait and not page.changes:
             self._due = started + MIN_WAIT_INTERVAL_SECONDS
         self._start, self._has_more = {"cursor": page.next}, page.more
@@ -150,8 +162,13 @@ class ChangeReader:
         query |= {**self._start, "limit": self._page_size, "timeout": milliseconds(timeout)}
         if wait:
             query["wait"] = milliseconds(wait)
+        if self._shard is not None:
+            query["shard"] = self._shard
+        body = None
+        if len(self._start.get("cursor", "")) > MAX_URL_CURSOR_LENGTH:
+            body = json.dumps({"cursor": query.pop("cursor")}).encode()
         path = "/changes?" + urlencode(query, quote_via=quote)
-        return Request("GET", path, timeout + wait, key=self._key, prefix=self._prefix)
+        return Request("POST" if body else "GET", path, timeout + wait, body=body, key=self._key, prefix=self._prefix)
 
 
 def _since_text(since: Since) -> str:
@@ -174,6 +191,8 @@ def _change_of(members: Mapping[str, Any]) -> Change:
         transaction=members.get("transaction"),
         new=_value_of(members) if members["kind"] == "put" else None,
         previous=_value_of(members["previous"]) if "previous" in members else None,
+        transaction_changes=members.get("transaction_changes"),
+        touched=members.get("touched", False),
     )
 
 

@@ -166,8 +166,8 @@ class Client(Connection):
     ) -> int:
         """Adds to the decimal value of a key or to a counter, and returns the sum. An absent key counts as 0.
 
-        The sum of a convergent counter may lack concurrent increments. Its increment is never repeated after an
-        unknown outcome, even with `repeat_writes`.
+        The sum of a convergent counter may lack concurrent increments. Without `idempotency_key`, its increment is
+        never repeated after an unknown outcome, even with `repeat_writes`.
 
         Raises `NotIncrementable` if the value or the sum is not a signed 64-bit integer.
 
@@ -535,17 +535,21 @@ class Client(Connection):
         since: Since | None = None,
         follow: bool = False,
         page_size: int = 100,
+        shard: str | None = None,
     ) -> Iterator[Change]:
         """Yields every committed write of the keys with a prefix, or of one `key`, in a namespace with a history.
 
         The changes of one key are in commit order. Raises `HistoryGone` instead of skipping changes that have expired.
 
-        cursor: the `next` of a page from `change_pages` with the same prefix or key. It overrides `since`.
+        cursor: the `next` of a page from `change_pages` with the same prefix or key and shard. It overrides `since`.
         since: a time, or "now" for the start of the iteration. The default is the oldest change that is retained.
         follow: whether to wait for further changes instead of ending. After the first page, retries have no limit.
         page_size: the maximum number of changes per request, up to 1,000.
+        shard: "I/N" for part I of N, from 0 to N-1. The shards have each change once, and a key stays in one of them.
         """
-        pages = self.change_pages(prefix, key=key, cursor=cursor, since=since, follow=follow, page_size=page_size)
+        pages = self.change_pages(
+            prefix, key=key, cursor=cursor, since=since, follow=follow, page_size=page_size, shard=shard
+        )
         for page in pages:
             for change in page.changes:
                 yield change
@@ -559,12 +563,13 @@ class Client(Connection):
         since: Since | None = None,
         follow: bool = False,
         page_size: int = 100,
+        shard: str | None = None,
     ) -> Iterator[ChangePage]:
         """Yields the same changes as `changes` in pages, each with the cursor that follows it.
 
         The first page never waits. Any page can be empty, and its cursor should be stored too, because cursors expire.
         """
-        reader = ChangeReader(self._operations, prefix, key, cursor, since, follow, page_size)
+        reader = ChangeReader(self._operations, prefix, key, cursor, since, follow, page_size, shard)
         while reader.has_next():
             yield self._run(reader.next(), is_limited=not follow)
 
