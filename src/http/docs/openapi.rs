@@ -76,10 +76,10 @@ struct Shared {
 }
 
 /// Returns a reference to `value` among the `components` of this `kind`. A new one gets the `name`, with a number if necessary.
-fn share(components: &mut Map<String, Value>, kind: &str, name: &str, value: Value) -> Value {
+fn share(components: &mut Map<String, Value>, kind: &str, name: &str, value: &Value) -> Value {
     let mut unique = name.to_owned();
     let mut number = 1;
-    while *components.entry(&unique).or_insert_with(|| value.clone()) != value {
+    while *components.entry(&unique).or_insert_with(|| value.clone()) != *value {
         number += 1;
         unique = format!("{name}-{number}");
     }
@@ -225,7 +225,7 @@ fn responses(route: &Route, routes: &[Route], shared: &mut Shared) -> Map<String
         if let Some(links) = Some(links(route, status, routes)).filter(|links| !links.is_empty()) {
             set(response, "links", links.into());
         } else if status >= 400 {
-            *response = share(&mut shared.responses, "responses", &format!("Error{status}"), response.take());
+            *response = share(&mut shared.responses, "responses", &format!("Error{status}"), &response.take());
         }
     }
     responses
@@ -238,7 +238,7 @@ fn headers(route: &Route, status: u16, shared: &mut Shared) -> Map<String, Value
             let described = json!({"description": header.description, "schema": {"type": "string"}});
             (
                 header.name.to_owned(),
-                share(&mut shared.headers, "headers", header.name.trim_end_matches("-*"), described),
+                share(&mut shared.headers, "headers", header.name.trim_end_matches("-*"), &described),
             )
         })
         .collect()
@@ -287,7 +287,7 @@ fn simplify(schemas: &mut Map<String, Value>) {
             let tag = properties.filter_map(|property| property.pointer("/enum/0")?.as_str()).next();
             if let Some((first, rest)) = tag.and_then(|tag| tag.split_at_checked(1)) {
                 let name = format!("{name}{}{rest}", first.to_uppercase());
-                *variant = share(&mut variants, "schemas", &name, variant.take());
+                *variant = share(&mut variants, "schemas", &name, &variant.take());
             }
         }
     }

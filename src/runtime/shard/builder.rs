@@ -93,7 +93,6 @@ impl Drivers {
         let Opened { log, reader, recovered } = store;
         metrics.count_corrupt(recovered.lost_records());
         let shards = sharding.shards();
-        let durability = settings.storage.durability;
         let cannot_start = |error| ServeError::Failed(format!("cannot start the storage threads: {error}"));
         let cache = CacheBudget::of(settings.storage.cache_bytes.0, u64::from(view.layout().partitioning.count()));
         let consistency = ConsistencyMap::new(settings.cluster.consistency, &view.layouts);
@@ -105,9 +104,7 @@ impl Drivers {
         let scanner = Scanner::start(&finder, &flusher, parts.clock.clone()).map_err(cannot_start)?;
 
         let reserve = reserve_of(settings);
-        let mut config = NodeConfig { durability, cached_versions: cache.versions, ..settings.node_config() };
-        let vote_bytes = reserve.max_vote_bytes(view.layout().partitioning.count());
-        config.max_idle_register_bytes = config.max_idle_register_bytes.min(vote_bytes);
+        let config = node_config(settings, &view, cache.versions);
         let config = memory.as_ref().map_or(config, |memory| memory.fit_config(config));
         let options = NodeOptions { node: view.me, boot_id, shards, seed: rand::random(), config };
         let node = Node::new(options, Arc::clone(&view), recovered);
@@ -185,6 +182,13 @@ fn shard_inputs(
         inputs.push(ShardInputs { clients, storage, messages, loopback, maintenance });
     }
     (requests, inputs)
+}
+
+fn node_config(settings: &Settings, view: &View, cached_versions: usize) -> NodeConfig {
+    let config = settings.node_config();
+    let vote_bytes = reserve_of(settings).max_vote_bytes(view.layout().partitioning.count());
+    let max_idle_register_bytes = config.max_idle_register_bytes.min(vote_bytes);
+    NodeConfig { durability: settings.storage.durability, cached_versions, max_idle_register_bytes, ..config }
 }
 
 fn finder_of(

@@ -56,7 +56,7 @@ pub async fn claim_generated_key(
     match run_recorded(&calls, recorded, std::slice::from_ref(key), timeout_ms, claim).await? {
         Outcome::Strong(executed) => {
             let Some(Outcome::Read(read)) = executed.into_results().pop() else { return Err(internal()) };
-            read.state.versions.first().and_then(|name| Key::new(name.content.value.to_vec()).ok()).ok_or_else(internal)
+            read.state.versions.first().and_then(|name| Key::new(&*name.content.value).ok()).ok_or_else(internal)
         }
         // The write itself has not been executed.
         Outcome::Failed(Failure::OutcomeUnknown { .. }) => Err(failed(Failure::Overloaded, core, None)),
