@@ -3,7 +3,7 @@
 //! With `DUNLIN_GOLDEN=vN`, the test first replaces `node`, `node.json` and `backup` in that version's golden directory.
 //! It writes them with the binary `DUNLIN_BINARY`, or with the current one.
 
-use crate::support::commands::{send, set_namespace, succeeds, write_siblings};
+use crate::support::commands::{fails, send, set_namespace, succeeds, write_siblings};
 use crate::support::manual_cluster::{Node, free_port_pair, make_strong, single_node};
 use crate::support::process::{dunlin, status_and_last_line, wait_for};
 use crate::support::requests::{expect, keys, revision, with_header};
@@ -45,6 +45,20 @@ fn backups_and_directories_of_all_versions_are_readable() {
         let (_cluster, node) = single_node(&[]);
         succeeds(&["restore", golden.join("backup").to_str().unwrap(), "--url", &node.url()]);
         check_contents(&node, &saved);
+    }
+}
+
+#[test]
+fn nested_namespace_inherits_after_a_backup_that_does_not_record_it() {
+    let backup = golden("backup-without-inheritance");
+    for (version, inherits) in [("4", true), ("3", false)] {
+        let (_cluster, node) = single_node(&[]);
+        let restore = ["restore", backup.to_str().unwrap(), "--url", &node.url()];
+        fails(&restore, "--cluster-version 4");
+        succeeds(&[&restore[..], &["--cluster-version", version]].concat());
+        assert_eq!(node.send(Request::get(b"logs/app/1")).body, "line");
+        send(&node, Request::put(b"logs/app/2", "line"));
+        assert_eq!(node.send(Request::get(b"logs/app/2")).header("dunlin-expires-at").is_some(), inherits);
     }
 }
 
