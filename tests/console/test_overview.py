@@ -202,7 +202,11 @@ def test_view_of_a_node_without_contact_is_not_shown_as_the_clusters(page: Page)
 
 def test_overview_stays_when_the_node_refuses_its_reports(admin: Console) -> None:
     expect(admin.region("Recent events")).to_be_visible()
-    admin.page.route(re.compile("/cluster/nodes$"), lambda route: route.fulfill(status=503, json={"code": "not_ready"}))
+
+    def refuse(route: Route) -> None:
+        route.fulfill(response=route.fetch(), status=503, json={"status": 503, "code": "not_ready"})
+
+    admin.page.route(re.compile("/cluster/nodes$"), refuse)
     expect(admin.region("Recent events")).to_have_count(0)
     expect(admin.region("Health")).to_contain_text("nodes are up")
     admin.page.unroute_all(behavior="ignoreErrors")
