@@ -78,6 +78,21 @@ def test_counter_is_created_and_incremented(admin: Console, cluster: Cluster) ->
     assert cluster.request("GET", "/kv/views/home").json() == -5
 
 
+def test_lock_shows_its_holder_and_can_only_be_deleted(admin: Console, cluster: Cluster) -> None:
+    def acquire(holder: str) -> int:
+        return cluster.request("POST", "/locks/acquire", {"key": "strong/stuck", "holder": holder, "ttl": "1h"}).status
+
+    assert acquire("crashed-worker") == 200
+    admin.open("keys", key="strong/stuck")
+    expect(admin.region("Key")).to_contain_text("This key is a held lock")
+    expect(admin.region("Key")).to_contain_text("crashed-worker")
+    expect(admin.region("Replicas")).to_contain_text("Up")
+    expect(admin.button("Edit")).to_have_count(0)
+    admin.button("Delete").click()
+    admin.submit("Delete")
+    assert acquire("next") == 200
+
+
 def test_open_transaction_is_listed_and_aborted(admin: Console, cluster: Cluster) -> None:
     begun = cluster.request("POST", "/transactions", {"ttl": "10m", "exclusive": "strong/bank/"}).json()
     admin.open("transactions")

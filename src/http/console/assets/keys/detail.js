@@ -83,7 +83,7 @@ function KeyActions({ entry, onChange }) {
       ${!can('write', key) && html`<${Badge}>Read-only<//>`}
       ${only && html`<${Download} entry=${entry} sibling=${only} />`}
       ${entry.isCounter && can('write', key) && html`<${Button} onClick=${increment}>Increment<//>`}
-      ${only && !entry.isCounter && can('write', key) && html`
+      ${only && !entry.isCounter && !entry.isLock && can('write', key) && html`
         <${Button} onClick=${() => edit(entry, only, onChange)}>${isText ? 'Edit' : 'Replace'}<//>`}
       ${siblings.length > 0 && can('write', key) && html`<${Button} kind="destructive" onClick=${remove}>Delete<//>`}
     </div>`;
@@ -98,6 +98,8 @@ function Values({ entry, onChange }) {
   if (siblings.length === 1) {
     return html`
       <div class="card-body">
+        ${entry.isLock && html`
+          <${Notice} tone="warning">This key is a held lock, and shows its holder. Deleting it ends the lock.<//>`}
         <${Value} entryKey=${key} sibling=${siblings[0]} /><${SiblingFacts} entry=${entry} sibling=${siblings[0]} />
       </div>`;
   }

@@ -5,6 +5,7 @@ import { fromArray, fromField, fromText, toArray, toPercent } from '../lib/bytes
 import { queryOf } from '../lib/route.js';
 
 const SIBLINGS_JSON = 'application/vnd.dunlin.siblings+json';
+const LOCK_TYPE = 'application/vnd.dunlin.lock';
 
 /** Larger files are streamed with PUT. Smaller values use `/batch`, whose JSON can carry any key and any metadata. */
 const MAX_BATCH_VALUE_BYTES = 1 << 20;
@@ -23,25 +24,34 @@ export const fitsInPath = (key) => key !== '.' && key !== '..';
 const pathOf = (key, parameters = {}) => `kv/${toPercent(key)}${queryOf(parameters)}`;
 
 /**
- * Returns `{key, context, revision, isStrong, isCounter, siblings}`. A key without a value has no siblings. A sibling
- * has the fields of the API, and its value as `bytes` unless it is too large for the response. A sibling that
- * `context` does not cover has its own `context`.
+ * Returns `{key, context, revision, isStrong, isCounter, isLock, siblings}`. A key without a value has no siblings. A
+ * sibling has the fields of the API, and its value as `bytes` unless it is too large for the response. A sibling
+ * that `context` does not cover has its own `context`.
  */
 export async function readKey(key) {
-  const withBytes = (sibling) => ({ ...sibling, bytes: fromField(sibling, 'value') });
-  if (!fitsInPath(key)) {
-    const { items } = await get(`kv${queryOf({ prefix: key, limit: 1, values: true })}`);
-    const item = items.find((candidate) => fromField(candidate, 'key') === key);
-    const siblings = item ? (item.versions ?? [item]) : [];
-    return { key, context: item?.context, revision: item?.revision, siblings: siblings.map(withBytes) };
-  }
-  const response = await request('GET', pathOf(key), { headers: { Accept: SIBLINGS_JSON } });
+  if (!fitsInPath(key)) return readListed(key);
+  const response = await request('GET', pathOf(key), { headers: { Accept: SIBLINGS_JSON } }).catch((error) => {
+    if (error.code !== 'key_is_lock') throw error;
+  });
+  if (!response) return readListed(key);
   const { context, siblings, truncated } = await response.json();
   const isStrong = response.headers.get('Dunlin-Consistency') === 'strong';
   const isCounter = response.headers.get('Dunlin-Type') === 'counter';
   const revision = response.headers.get('Dunlin-Revision');
   const entry = { key, context, revision, isStrong, isCounter, siblings: siblings.map(withBytes) };
   return truncated ? withAllContexts(entry) : entry;
+}
+
+const withBytes = (sibling) => ({ ...sibling, bytes: fromField(sibling, 'value') });
+
+/** A listing also has the keys that a browser cannot request, and the holders of locks. */
+async function readListed(key) {
+  const { items } = await get(`kv${queryOf({ prefix: key, limit: 1, values: true })}`);
+  const item = items.find((candidate) => fromField(candidate, 'key') === key);
+  const siblings = item ? (item.versions ?? [{ ...item, context: undefined }]) : [];
+  const isStrong = Boolean(item?.revision);
+  const isLock = isStrong && item.content_type === LOCK_TYPE;
+  return { key, context: item?.context, revision: item?.revision, isStrong, isLock, siblings: siblings.map(withBytes) };
 }
 
 /** The context of a truncated response covers only the included values, so a write with it would keep the others. */
