@@ -73,6 +73,12 @@ def test_large_headers_and_values_pass(proxy: Proxy) -> None:
     assert {name: response.headers[name] for name in metadata} == metadata
 
 
+def test_longest_history_cursors_reach_a_node(proxy: Proxy) -> None:
+    in_url = proxy.send("GET", "/changes?cursor=" + "A" * (24 << 10))
+    in_body = proxy.send("POST", "/changes", json.dumps({"cursor": "A" * 440_000}))
+    assert [json.loads(response.body)["parameter"] for response in (in_url, in_body)] == ["cursor", "cursor"]
+
+
 def test_node_of_another_cluster_gets_no_requests(proxy: Proxy, cluster: Cluster) -> None:
     cluster_id = proxy.succeed("PUT", "/kv/present", "v").headers["Dunlin-Cluster"]
     with (
