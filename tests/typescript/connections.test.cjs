@@ -140,10 +140,12 @@ test("a body without a length is a value only if it is complete", async (context
 
 test("calls and watches wait for a slow name server", async (context) => {
   const { lookup } = dns;
-  context.mock.method(dns, "lookup", (_, options, callback) => setTimeout(lookup, 2500, "127.0.0.1", options, callback));
+  const { mock } = context.mock.method(dns, "lookup", (_, options, callback) => setTimeout(lookup, 2500, "127.0.0.1", options, callback));
   const db = new Dunlin(NODE.replace("127.0.0.1", "localhost"), { retryFor: 0 });
   await db.set("named", 1);
-  const watch = await db.watch("named");
+  const [watch] = await Promise.all([db.watch("named"), ...numbers(20).map((number) => db.set(`strong/n${number}`, 1))]);
+  // Node.js would run one lookup for each call, two at a time.
+  assert.ok(mock.callCount() < 10);
   assert.equal((await watch.next()).value.key, "named");
   await watch.return();
 });

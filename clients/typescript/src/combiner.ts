@@ -11,7 +11,7 @@ export const MAX_COMBINED_BYTES = 8 << 10;
 /** While this many requests are in flight, further calls wait for one of them, and so for each other. */
 const MAX_IN_FLIGHT = 2;
 /** The longest such wait. */
-const MAX_WAIT_MS = 2;
+const MAX_WAIT_MS = 10;
 /** A batch of reads that is this late has a slow key or large values, so each read is repeated alone. */
 const LATE_MS = 200;
 /** A write cannot be repeated. After a batch that has met a slow key, writes are sent alone for this long. */

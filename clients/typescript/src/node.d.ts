@@ -1,4 +1,4 @@
-// The parts of Node.js and undici that undici.ts needs. The package compiles without their types, so that browsers can
+// The parts of Node.js and undici that undici.ts and named-hosts.ts need. The package compiles without their types, so that browsers can
 // run the rest.
 
 declare module "node:net" {
@@ -15,11 +15,16 @@ declare module "node:timers" {
 }
 
 declare module "undici" {
+  /** A buffer or a string. */
+  export interface Text {
+    readonly length: number;
+    toString(): string;
+  }
   export interface Handler {
     /** Is called just before the request is written. */
     onConnect(abort: (reason?: unknown) => void): void;
     /** `headers` has names and values in turn. */
-    onHeaders(status: number, headers: { toString(): string }[]): boolean;
+    onHeaders(status: number, headers: Text[]): boolean;
     onData(piece: Uint8Array): boolean;
     onComplete(): void;
     onError(error: unknown): void;

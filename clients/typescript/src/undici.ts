@@ -1,22 +1,18 @@
 // Requests in Node.js. They use the global dispatcher of undici, and so the program's proxy, certificates or mocks.
 
-import { isIP } from "node:net";
 import { clearTimeout, setImmediate, setTimeout, type Timeout } from "node:timers";
-import { fetch, getGlobalDispatcher, type Handler } from "undici";
+import { fetch, getGlobalDispatcher, type Handler, type Text } from "undici";
 import { stream as streamWith } from "./fetch.js";
 import { joined, NotSent, TIMED_OUT, whileWaiting, type Message, type Reply } from "./http.js";
+import { isNameServerSlow, namedHostOf, type NamedHost } from "./named-hosts.js";
 import { onAbort } from "./waiting.js";
 
-/** A connection that takes longer is a sign of a slow name server. */
-const SLOW_CONNECTION_MS = 1000;
-/** For how long that sign counts. */
-const SLOW_PERIOD_MS = 60_000;
+/** How long a request waits for a slow name server. It may be behind the lookup of another request. */
+const MAX_LOOKUP_MS = 20_000;
 /** Like `fetch`, the client ignores these headers of the caller. */
 const OWN_HEADERS = ["host", "content-length", "transfer-encoding", "connection", "keep-alive", "upgrade", "expect"];
 
 export const MAY_RESEND: boolean = false;
-
-let slowUntil = -Infinity;
 
 /** Uses `dispatch`, because `request` creates a stream for each response, which costs half as much again. */
 export function exchange(message: Message): Promise<Reply> {
@@ -29,7 +25,7 @@ export function exchange(message: Message): Promise<Reply> {
   const origin = slash < 0 ? url : url.slice(0, slash);
   const path = url.slice(origin.length) + message.path;
   const options = { origin, path, method, headers, body, idempotent: false, headersTimeout: 0, bodyTimeout: 0 };
-  return new Promise((resolve, reject) => getGlobalDispatcher().dispatch(options, new Call(message, resolve, reject)));
+  return new Promise((resolve, reject) => new Call(message, resolve, reject).start(options));
 }
 
 /** Uses `fetch`, which decodes a `Content-Encoding` as a browser does. */
@@ -37,12 +33,25 @@ export function stream(message: Message, onBreak: () => void): Promise<Reply> {
   return streamWith(message, onBreak, (url, init, timeOut) => {
     const deadline = new Deadline(message, timeOut);
     const dispatch = (options: object, handler: Handler): boolean => {
-      const observed: Handler = Object.create(handler);
-      observed.onConnect = (abort) => {
-        deadline.connected();
-        handler.onConnect.call(observed, abort);
+      const start = (connected?: (isOpen: boolean) => void): boolean => {
+        if (init.signal?.aborted) return false;
+        const observed: Handler = Object.create(handler);
+        observed.onConnect = (abort) => {
+          connected?.(true);
+          deadline.connected();
+          handler.onConnect.call(observed, abort);
+        };
+        observed.onError = (error) => {
+          connected?.(false);
+          handler.onError.call(observed, error);
+        };
+        getGlobalDispatcher().dispatch(options, observed);
+        return true;
       };
-      return getGlobalDispatcher().dispatch(options, observed);
+      const host = namedHostOf(message.url);
+      if (host) host.admit(start);
+      else start();
+      return true;
     };
     return fetch(url, { ...init, dispatcher: { dispatch } }).finally(() => deadline.end());
   });
@@ -70,10 +79,7 @@ class Deadline {
     }, message.timeout);
   }
 
-  /** A request that has been given up still shows that connections are slow, which helps its next attempt. */
   connected(): void {
-    const now = performance.now();
-    if (now > this.#startedAt + SLOW_CONNECTION_MS) slowUntil = now + SLOW_PERIOD_MS;
     this.#isConnected = true;
     this.restart();
   }
@@ -95,10 +101,9 @@ class Deadline {
   #expire(): void {
     if (!this.#isDue || this.#hasEnded) return;
     const { url, isFirstContact } = this.#message;
-    const hasName = !isIP(new URL(url).hostname.replace(/^\[|\]$/g, ""));
-    // The connect timeout of the dispatcher then ends the wait.
-    if (!this.#isConnected && hasName && (isFirstContact || performance.now() < slowUntil)) return;
-    this.#timeOut();
+    const isLookingUp = !this.#isConnected && namedHostOf(url) && (isFirstContact || isNameServerSlow());
+    if (isLookingUp && performance.now() < this.#startedAt + MAX_LOOKUP_MS) this.restart();
+    else this.#timeOut();
   }
 }
 
@@ -106,37 +111,58 @@ class Deadline {
 class Call implements Handler, Reply {
   status = 0;
   bytes!: Uint8Array;
-  #headers: { toString(): string }[] = [];
+  #headers: Text[] = [];
   readonly #pieces: Uint8Array[] = [];
   readonly #resolve: (reply: Reply) => void;
   readonly #reject: (error: unknown) => void;
   readonly #deadline: Deadline;
   readonly #stopListening: () => void;
+  readonly #host?: NamedHost;
+  #connected?: (isOpen: boolean) => void;
   #abort?: (reason?: unknown) => void;
   #hasEnded = false;
 
   constructor(message: Message, resolve: (reply: Reply) => void, reject: (error: unknown) => void) {
     this.#resolve = resolve;
     this.#reject = reject;
-    this.#deadline = new Deadline(message, () => this.onError(new Error(TIMED_OUT)));
-    this.#stopListening = onAbort(message.signal, () => this.onError(message.signal?.reason));
+    this.#deadline = new Deadline(message, () => this.#fail(new Error(TIMED_OUT)));
+    this.#stopListening = onAbort(message.signal, () => this.#fail(message.signal?.reason));
+    this.#host = namedHostOf(message.url);
+  }
+
+  start(options: object): void {
+    const start = (connected?: (isOpen: boolean) => void): boolean => {
+      if (this.#hasEnded) return false;
+      this.#connected = connected;
+      try {
+        getGlobalDispatcher().dispatch(options, this);
+      } catch (error) {
+        // A mock can throw, and this may run outside the call.
+        this.onError(error);
+      }
+      return true;
+    };
+    if (this.#host) this.#host.admit(start);
+    else start();
   }
 
   header(name: string): string | undefined {
     for (let index = 0; index < this.#headers.length; index += 2) {
-      const found = (this.#headers[index] = this.#headers[index].toString().toLowerCase());
-      if (found === name) return this.#headers[index + 1].toString().trim();
+      const found = this.#headers[index];
+      if (found.length !== name.length || found.toString().toLowerCase() !== name) continue;
+      return this.#headers[index + 1].toString().trim();
     }
     return undefined;
   }
 
   onConnect(abort: (reason?: unknown) => void): void {
+    this.#connected?.(true);
     this.#deadline.connected();
     if (this.#hasEnded) abort();
     else this.#abort = abort;
   }
 
-  onHeaders(status: number, headers: { toString(): string }[]): boolean {
+  onHeaders(status: number, headers: Text[]): boolean {
     this.status = status;
     this.#headers = headers;
     return true;
@@ -149,13 +175,23 @@ class Call implements Handler, Reply {
   }
 
   onComplete(): void {
+    this.#connected?.(true);
     this.#end();
     this.bytes = this.#pieces.length === 1 ? this.#pieces[0] : joined(this.#pieces);
     // undici frees the connection in an immediate. An earlier request would open another one.
-    void Promise.resolve().then(() => setImmediate(() => this.#resolve(this)));
+    const resolve = (): void => {
+      this.#host?.freed();
+      this.#resolve(this);
+    };
+    void Promise.resolve().then(() => setImmediate(resolve));
   }
 
   onError(error: unknown): void {
+    this.#connected?.(false);
+    this.#fail(error);
+  }
+
+  #fail(error: unknown): void {
     if (this.#hasEnded) return;
     this.#end();
     this.#reject(this.#abort ? error : new NotSent(error));

@@ -797,6 +797,7 @@ class AsyncClient(Connection):
 
     async def _exchange(self, session: AsyncSession, attempt: Attempt) -> Outcome:
         call = self._call(attempt)
+        self._operations.nodes.end_batch_turn()
         is_frozen = partial(self._is_frozen, attempt.url) if self._may_take_long(attempt.request) else None
         try:
             outcome = self._outcome(attempt, await session.http.exchange(call, is_frozen))

@@ -19,7 +19,7 @@ from ._translation import META, STORED_HEADERS, headers_of_result
 MAX_IN_FLIGHT = 2
 """While this many requests are in flight, further calls wait for one of them, and so for each other."""
 
-MAX_WAIT_SECONDS = 0.002
+MAX_WAIT_SECONDS = 0.01
 """The longest such wait."""
 
 LATE_SECONDS = 0.2

@@ -217,6 +217,7 @@ class Nodes:
         self.count = len(self._urls)
         self._alive_at: dict[str, float] = {}
         self._counter = itertools.count(RANDOM.randrange(len(self._urls)))
+        self._batch_turn = RANDOM.randrange(len(self._urls))
         self._probe_at: dict[str, float] = {}
         self._names: dict[str, str] = {}
         self._preserves_paths: set[str] = set()
@@ -244,7 +245,7 @@ class Nodes:
         if choice not in cache:
             cache[choice] = _orders_of(self._ranks(*choice))
         ranks, orders = cache[choice]
-        turn = next(self._counter)
+        turn = self._batch_turn if request is not None and request.is_combinable else next(self._counter)
         order = orders[turn % len(orders)]
         # A URL that has never responded keeps its turn, because otherwise its name would remain unknown.
         if not self._placement.is_known or request is None or order[0] not in self._names:
@@ -255,6 +256,10 @@ class Nodes:
             primaries = self._placement.primaries_of_prefix(request.prefix)
         # Any primary can serve a read, but the others forward conditional and strong writes to the first one.
         return self._routed(order, ranks, primaries if request.writes else _rotated(primaries, turn))
+
+    def end_batch_turn(self) -> None:
+        """Selects the next node for calls that can share a batch. With a turn for each call, batches would be small."""
+        self._batch_turn += 1
 
     def _routed(self, order: Sequence[str], ranks: Ranks, primaries: list[str]) -> list[str]:
         """Moves `primaries` to the front of the URLs of equal rank."""
