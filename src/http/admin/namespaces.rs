@@ -14,6 +14,7 @@ use dunlin_api::{
     NamespacePatch, NamespaceRequest, Namespaces, Role, SCHEMA_FIELDS, ValueType,
 };
 use dunlin_core::replication::{Options, Sloppiness};
+use dunlin_model::base::Key;
 use dunlin_model::policy::{KeyPrefix, MAX_DOCUMENT_BYTES, Namespace, PolicyEdit, namespace_entry_name};
 use dunlin_model::ring::{Layout, SchemaChange};
 use dunlin_service::kv::KeyValueService;
@@ -48,11 +49,14 @@ pub(super) async fn list_readable_namespaces(request: ApiRequest) -> Result<Resp
     let service = &request.state.service;
     let mut grants = request.caller.grants()?;
     grants.retain(|grant| grant.role >= Role::Read);
+    let mut prefixes = all_prefixes(service);
     // This fails while the node has just started, and may not know the current namespaces.
-    if let Some(grant) = grants.first() {
+    if let Some(key) = request.caller.only_key().and_then(|key| Key::new(key.to_vec()).ok()) {
+        request.caller.authorize_key(Role::Read, &key)?;
+        prefixes.retain(|prefix| key.as_bytes().starts_with(prefix.as_bytes()));
+    } else if let Some(grant) = grants.first() {
         request.caller.authorize(Role::Read, grant.prefix.as_bytes())?;
     }
-    let mut prefixes = all_prefixes(service);
     prefixes.retain(|prefix| grants.iter().any(|grant| grant.prefix.overlaps(prefix)));
     let namespaces = prefixes.into_iter().map(|prefix| describe(service, prefix)).collect();
     Ok(response::json(StatusCode::OK, &NamespaceList { namespaces }))

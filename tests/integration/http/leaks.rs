@@ -4,7 +4,7 @@ use crate::support::dev_cluster::Cluster;
 use crate::support::process::{BlockingClient, Process, dunlin, wait_for};
 use crate::support::requests::expect;
 use dunlin_api::Role;
-use dunlin_client::{Client, Method, Request, Security};
+use dunlin_client::{Client, HeaderName, Method, Request, Security};
 use serde_json::Value;
 
 /// Routes that describe no stored data to a user with a prefix.
@@ -49,6 +49,12 @@ fn user_with_a_prefix_reaches_only_the_classified_routes() {
     }
     let namespaces = expect(200, client.send(Request::raw(Method::GET, "/cluster/namespaces"))).body;
     assert_eq!(namespaces, r#"{"namespaces":[{"prefix":"eve/","compression":"lz4"}]}"#);
+    run(&cluster, &admin, &["namespace", "set", "eve/key/", "--compression", "lz4"]);
+    let scope = Request::raw(Method::POST, "/auth/scoped-tokens").body(r#"{"key":"eve/key","role":"read","ttl":600}"#);
+    let scoped = expect(201, client.send(scope)).json().unwrap();
+    let of_key = Request::raw(Method::GET, "/cluster/namespaces")
+        .header(HeaderName::from_static("authorization"), &format!("Bearer {}", scoped["token"].as_str().unwrap()));
+    assert_eq!(expect(200, client.send(of_key)).body, namespaces);
     let status = expect(200, client.send(Request::raw(Method::GET, "/cluster"))).json().unwrap();
     assert_eq!(status["memory"], Value::Null);
     let shows_memory = |token: &str| run(&cluster, token, &["cluster", "status"]).contains("in-memory mode");
