@@ -177,7 +177,7 @@ const SCENARIOS = {
       inject(/batch/, respond({ results: [refused, second] }));
       await fails(() => db.batch([increment, increment]), OutcomeUnknownError);
     }
-    inject(/batch/, ...(IS_BROWSER ? [realFetch] : []), loseResponse);
+    inject(/batch/, loseResponse);
     if (IS_BROWSER) await db.batch([increment]);
     else await fails(() => db.batch([increment]), OutcomeUnknownError);
     equal(await db.getCounter(increment.key), 3n);
@@ -426,6 +426,10 @@ const SCENARIOS = {
     }
     await db.add("added/", 1);
     equal(await db.count({ prefix: "added/" }), 1);
+    const noMajority = (url, init) =>
+      (init.headers.has("idempotency-key") ? respond({ code: "too_few_replicas" }, 503) : realFetch)(url, init);
+    inject(/batch/, noMajority, noMajority);
+    equal(await db.batch([{ op: "increment", key: "counters/resent" }]), [3n]);
   },
 
   async writeIsNotRepeatedAfterItsIdempotencyKeyMayHaveExpired({ db }) {

@@ -13,6 +13,7 @@ const MAX_OPERATIONS = 1000;
 const MAX_REQUEST_BYTES = 15 << 20;
 /** The server's limit for the values in a response. It reads further values too, but omits them. */
 const MAX_RESPONSE_BYTES = 16 << 20;
+const BELOW_MAJORITY = ["1", "one", "local_quorum"];
 const IF_PRESENT = { if_match: "*" };
 
 interface Item {
@@ -44,7 +45,9 @@ export async function batch(
           query: { r: r?.toString(), w: w?.toString() },
           body: `{"ops":[${part.map(({ json }) => json).join()}]}`,
           effect: writes ? "write" : "none",
-          accumulates: sent.some(({ op }) => op === "increment" || op === "patch"),
+          // The key would make the batch need a majority.
+          accumulates:
+            !BELOW_MAJORITY.includes(String(w)) && sent.some(({ op }) => op === "increment" || op === "patch"),
           rounds: Math.ceil(part.length / BATCH_CONCURRENCY),
           signal,
           read: (reply) => ({ results: readResults(reply, sent), size: reply.bytes.length }),

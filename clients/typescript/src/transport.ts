@@ -154,7 +154,8 @@ export class Transport {
     let lastStart = performance.now() + retryFor;
     const isAutomatic = request.idempotencyKey === undefined;
     const needsKey = MAY_RESEND && request.accumulates;
-    let key = request.idempotencyKey ?? (request.idempotency === "automatic" || needsKey ? automaticKey() : undefined);
+    let key = request.idempotencyKey ?? (request.idempotency === "automatic" ? automaticKey() : undefined);
+    if (needsKey) key ??= randomKey();
     if (key === undefined && request.isOfKey) {
       if (nodes.strongKeys.includes(request.path) ?? (await this.isStrong(request.path, signal))) key = automaticKey();
     }
@@ -201,7 +202,12 @@ export class Transport {
         if (key !== undefined && OUTCOMES.includes(failure.code)) throw failure;
         if (isAutomatic && key !== undefined && !doubt && failure.problem?.parameter === "Idempotency-Key") {
           // A counter takes only a key without the prefix, because the key makes it need a majority.
-          key = needsKey && key.startsWith(AUTOMATIC) ? key.slice(AUTOMATIC.length) : undefined;
+          key = needsKey && key.startsWith(AUTOMATIC) ? randomKey() : undefined;
+          continue;
+        }
+        // The namespace may let the write succeed without a majority, which only the key needs.
+        if (isAutomatic && key?.startsWith(AUTOMATIC) === false && !doubt && failure.code === "too_few_replicas") {
+          key = undefined;
           continue;
         }
         const isUnknown = failure instanceof NoResponse || isOutcomeUnknown(status);
@@ -399,10 +405,13 @@ function finalError(cause: unknown, doubt?: DunlinError): unknown {
   return new OutcomeUnknownError("outcome_unknown", message, doubt.problem, { cause });
 }
 
-/** `crypto.randomUUID` is absent on pages without HTTPS. */
 function automaticKey(): string {
-  const bytes = crypto.getRandomValues(new Uint8Array(16));
-  return `${AUTOMATIC}${Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
+  return AUTOMATIC + randomKey();
+}
+
+/** `crypto.randomUUID` is absent on pages without HTTPS. */
+function randomKey(): string {
+  return Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
 /** Ends each pair with `&`. */
