@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until};
 /// The time in which a node reads one page.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long one request waits for a change. Each request reads all partitions, but a frozen node is noticed only after it.
+/// How long one request waits for a change. Each request reads all partitions.
 const WAIT: Duration = Duration::from_secs(20);
 
 /// The least time between two fruitless waits. A node that shuts down ends them at once.

@@ -8,7 +8,7 @@ import { pause } from "./waiting.js";
 
 /** The time in which a node reads one page. */
 const PAGE_TIMEOUT_MS = 10_000;
-/** How long one request waits. Each request reads all partitions, but a frozen node is noticed only after it. */
+/** How long one request waits. Each request reads all partitions. */
 const WAIT_MS = 20_000;
 /** The least time between two fruitless waits. A node that shuts down ends them at once. */
 const MIN_WAIT_INTERVAL_MS = 100;

@@ -22,7 +22,7 @@ MIN_PAGE_SECONDS = 10.0
 """The least timeout of a page. Finding its start can take a dozen reads in every partition."""
 
 WAIT_SECONDS = 20.0
-"""How long one request waits. Each request reads all partitions, but a frozen node is noticed only after it."""
+"""How long one request waits. Each request reads all partitions."""
 
 MIN_WAIT_INTERVAL_SECONDS = 0.1
 """The least time between two fruitless waits. A node that shuts down ends them at once."""
