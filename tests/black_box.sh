@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests a built `dunlin` binary from outside.
 #
-# Usage: tests/black_box.sh [conformance] [openapi] [languages] [python-client] [console] [example] [proxies] [alerts] [typescript] [clients] [recipes] [walkthrough]     (default: all)
+# Usage: tests/black_box.sh [conformance] [openapi] [languages] [python-client] [console] [example] [proxies] [alerts] [typescript] [clients] [recipes] [walkthrough] [crosses]     (default: all)
 #        DUNLIN_OLD_BINARY=FILE tests/black_box.sh upgrade
 #        tests/black_box.sh traces     (needs a binary built with `--features otlp`)
 #
@@ -13,6 +13,7 @@
 # The argument `tools` only installs these programs, and needs no binary.
 # The recipes suite needs ccache and OpenTofu on the PATH, or micromamba to install them.
 # The languages suite needs Go 1.24 or micromamba, npm, and Debian's packages of a JDK and three libraries, which it installs as root.
+# The crosses suite runs a sample. With DUNLIN_CROSSES=all it takes hours, and needs user namespaces. PYTEST_ADDOPTS='-k export' selects a part.
 # The upgrade suite runs only if named. It needs the binary of the previous release.
 # DUNLIN_BINARY selects the binary (default: target/release/dunlin).
 set -euo pipefail
@@ -165,6 +166,10 @@ run() (
         export DUNLIN_SCENARIO_RUNNER=${DUNLIN_SCENARIO_RUNNER:-${CARGO_TARGET_DIR:-$PWD/target}/debug/examples/scenario-runner}
         "$tools/python" -m pytest --quiet tests/clients
         ;;
+    crosses)
+        [ "${DUNLIN_CROSSES:-}" != all ] || isolated=(unshare --map-root-user --mount)
+        PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 "${isolated[@]}" "$tools/python" -m pytest --quiet tests/crosses
+        ;;
     upgrade)
         : "${DUNLIN_OLD_BINARY:?set it to the binary of the previous release}"
         PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 "$tools/python" -m pytest --quiet tests/upgrade
@@ -183,7 +188,7 @@ run() (
     esac
 )
 
-[ $# -gt 0 ] || set -- conformance openapi languages python-client console example proxies alerts typescript clients recipes walkthrough
+[ $# -gt 0 ] || set -- conformance openapi languages python-client console example proxies alerts typescript clients recipes walkthrough crosses
 for suite in "$@"; do
     printf '==> %s\n' "$suite"
     run "$suite"

@@ -147,6 +147,24 @@ jobs:
         if: failure() && matrix.name == 'porcupine'
         with: {name: histories, path: target/*.ndjson}
 
+  crosses:
+    needs: build
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [import-, export-, backup-, restore_in_place-, restore_elsewhere-, prefix_deletion-, conversion-, growing-, filling-, test_limits]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 350
+    env:
+      DUNLIN_CROSSES: all
+      PYTEST_ADDOPTS: -k ${{ matrix.part }}
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with: {name: binaries}
+      - run: tar -xf binaries.tar && rm binaries.tar
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0 && tests/black_box.sh crosses
+
   fuzz:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
