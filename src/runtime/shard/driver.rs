@@ -202,7 +202,11 @@ impl ShardDriver {
                 }
                 lag = housekeeping.due() => self.run_housekeeping(lag, &mut inputs),
                 () = self.context.statuses.changed(), if awaits_shard_status => housekeeping.mark_active(),
-                () = timer.wait_until(deadline) => inputs.push(Input::Tick),
+                () = timer.wait_until(deadline) => {
+                    inputs.push(Input::Tick);
+                    // If the work of a timer outlasts its interval, this loop never waits, and no message would arrive.
+                    is_busy = true;
+                }
                 // The last turn freed a slot for a queued request. Let other ready tasks run first.
                 () = tokio::task::yield_now(), if self.clients.queue().is_ready() => {}
                 () = std::future::ready(()), if !self.background.is_empty() => {}

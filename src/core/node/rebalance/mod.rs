@@ -27,6 +27,9 @@ use std::time::Duration;
 /// Time between two progress checks during a layout change.
 const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
+/// A check examines every partition, so the time between two checks has one interval for this many.
+const PARTITIONS_PER_INTERVAL: u32 = 2048;
+
 /// One shard's progress through layout changes.
 #[derive(Debug, Default)]
 pub(crate) struct Rebalance {
@@ -209,7 +212,8 @@ impl Rebalance {
         // The revision that settles the layout sets the timer again. With a node down, that can take days.
         let awaits_bootstrap = cx.view.layouts.is_settled() && self.bootstrapped != version;
         if !self.is_drained(cx) || awaits_bootstrap || !self.lost.is_empty() {
-            cx.timers.set(cx.now.time + CHECK_INTERVAL, Timer::Rebalance);
+            let intervals = cx.view.layout().partitioning.count().div_ceil(PARTITIONS_PER_INTERVAL);
+            cx.timers.set(cx.now.time + CHECK_INTERVAL * intervals, Timer::Rebalance);
         }
     }
 
