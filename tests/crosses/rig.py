@@ -40,6 +40,13 @@ def call(url: str, method: str = "GET", body: Any = None, **headers: str) -> Any
     return json.loads(content or "null")
 
 
+def costs_of(pid: int) -> tuple[int, int]:
+    """Returns the bytes that a process has written to disks, which a tmpfs is not, and its peak memory."""
+    text = Path(f"/proc/{pid}/io").read_text() + Path(f"/proc/{pid}/status").read_text()
+    numbers = dict(re.findall(r"^(\w+):\s+(\d+)", text, re.MULTILINE))
+    return int(numbers["write_bytes"]), int(numbers["VmHWM"]) * 1024
+
+
 class Rig:
     """Starts clusters, which end with `cleanup`."""
 
@@ -76,12 +83,8 @@ class Rig:
 
     def costs(self) -> dict[int, tuple[int, int]]:
         """Returns the bytes written and the peak memory of each node, by process id."""
-        costs = {}
-        for pid in (cluster.pid(node) for cluster in self.clusters for node in cluster.nodes):
-            text = Path(f"/proc/{pid}/io").read_text() + Path(f"/proc/{pid}/status").read_text()
-            numbers = dict(re.findall(r"^(\w+):\s+(\d+)", text, re.MULTILINE))
-            costs[pid] = int(numbers["write_bytes"]), int(numbers["VmHWM"]) * 1024
-        return costs
+        pids = [cluster.pid(node) for cluster in self.clusters for node in cluster.nodes]
+        return {pid: costs_of(pid) for pid in pids}
 
     @contextmanager
     def neighbour(self, accepted: frozenset[int]) -> Iterator[None]:

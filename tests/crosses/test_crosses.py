@@ -32,7 +32,7 @@ SAMPLE_SIZES = {"small": Size(100, 100), "medium": Size(10, 100_000)}
 KEY_QUOTA_BYTES = 100
 KEY_WRITTEN_BYTES = 8 << 10
 # What a node writes and holds without any job, mostly to prepare a segment of its log.
-BASE_WRITTEN_BYTES = 96 * MIB
+BASE_WRITTEN_BYTES = 48 * MIB
 BASE_MEMORY_BYTES = 192 * MIB
 # The memory of a node may grow by this multiple of the dataset. That of a command does not depend on it.
 MEMORY_MULTIPLE = 4
@@ -40,6 +40,8 @@ COMMAND_MEMORY_BYTES = 256 * MIB
 # The records that may remain of a cluster without keys, and the time for the others to go.
 REMAINING_BYTES = 8 << 10
 FREEING_SECONDS = 180
+# The outcome of an upload is kept for a day. A case uploads a large value twice at most.
+UPLOAD_OUTCOME_BYTES = 2 << 10
 
 Case = tuple[tuple[str, ...], str, str]
 
@@ -103,10 +105,12 @@ def check_costs(
     assert rig.command_memory <= COMMAND_MEMORY_BYTES
 
 
-def check_space_returns(rig: Rig) -> None:
+def check_space_returns(rig: Rig, size: Size) -> None:
     rig.run("delete", "--prefix", PREFIX, "--yes")
     call(f"{rig.url}/admin/namespaces/{PREFIX}?force=true", "DELETE")
-    rig.wait_for(rig.stored_bytes, lambda left: max(left) <= REMAINING_BYTES, FREEING_SECONDS)
+    uploads = 2 * size.keys if size.value_bytes > MIB else 0
+    allowed = REMAINING_BYTES + UPLOAD_OUTCOME_BYTES * uploads
+    rig.wait_for(rig.stored_bytes, lambda left: max(left) <= allowed, FREEING_SECONDS)
 
 
 @pytest.mark.parametrize("case", cases(), ids=lambda case: "-".join([case[1], "+".join(case[0]), case[2]]))
@@ -131,4 +135,4 @@ def test_settings_do_not_break_a_bulk_operation(case: Case, rig: Rig, monkeypatc
     assert data.settings.items() <= data.namespace().items()
     assert call(rig.url + "/cluster").get("encrypted", False) == ("encryption" in names)
     assert data.write(PREFIX + "0/new", data.value(0)) == 201
-    check_space_returns(rig)
+    check_space_returns(rig, size)
