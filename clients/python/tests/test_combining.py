@@ -120,6 +120,24 @@ def test_cancellation_ends_only_its_own_call(cluster, key):
     run(cluster, work)
 
 
+@pytest.mark.parametrize("count", [1, 3])
+@pytest.mark.parametrize("max_connections", [1, 100])
+def test_calls_that_have_started_finish_after_close(cluster, key, count, max_connections):
+    async def main(turns):
+        async with AsyncClient(cluster.urls[0], max_connections=max_connections) as db:
+            seen = await db.put(key, "", context=await db.get(key))
+            for text in "ab":
+                await db.put(key, text, context=seen)
+            tasks = [asyncio.create_task(db.get(key)) for _ in range(count)]
+            for _ in range(turns):
+                await asyncio.sleep(0)
+        # A read of siblings is repeated after its batch.
+        assert [len(entry.siblings) for entry in await asyncio.gather(*tasks)] == [2] * count
+
+    for turns in (1, 2, 4):
+        asyncio.run(main(turns))
+
+
 @pytest.mark.parametrize(("status", "methods"), [(413, ["POST", "PUT", "PUT"]), (502, ["POST"])])
 def test_writes_are_sent_alone_only_if_their_batch_was_refused(cluster, key, status, methods):
     async def work(db, calls):

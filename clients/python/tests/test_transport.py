@@ -152,6 +152,22 @@ def test_only_the_asyncio_client_imports_aiohttp_and_a_child_leaves_its_connecti
     assert (result.returncode, result.stderr) == (0, "")
 
 
+def test_client_that_is_never_closed_logs_nothing(cluster):
+    script = """if True:
+        import asyncio, gc, sys, dunlin
+        async def drop():
+            await dunlin.AsyncClient(sys.argv[1]).get("k")
+            gc.collect()
+            await asyncio.sleep(0)
+        asyncio.run(drop())
+        db = dunlin.AsyncClient(sys.argv[1])
+        asyncio.new_event_loop().run_until_complete(db.get("k"))
+    """
+    command = [sys.executable, "-c", script, cluster.urls[0]]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
+    assert (result.returncode, result.stderr) == (0, "")
+
+
 def test_calls_wait_for_a_connection_while_the_cluster_serves_others(cluster, key):
     def slowly(call):
         time.sleep(0.1)

@@ -68,6 +68,9 @@ class Resolver(AbstractResolver):
 
 
 class Connector(aiohttp.TCPConnector):
+    def __del__(self, _warnings: object = None) -> None:
+        """Leaves the connections to the event loop, or else to the garbage collector."""
+
     def leave_to_parent(self) -> None:
         """Keeps a child from closing sockets, which would remove them from the selector that its parent uses too."""
         self._closed = True
@@ -85,15 +88,15 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_leave_connectors_to_parent)
 
 
-class AsyncHttp:
-    """The connections of one event loop."""
+class Pool:
+    """A session of aiohttp. Like the sockets of `Client`, it logs no error if the program never closes it."""
 
     def __init__(self, settings: PoolSettings) -> None:
         self._resolver = Resolver()
-        connector = Connector(ssl=settings.tls, limit=0, keepalive_timeout=IDLE_SECONDS, resolver=self._resolver)
-        _connectors.add(connector)
-        self._session = aiohttp.ClientSession(
-            connector=connector,
+        self._connector = Connector(ssl=settings.tls, limit=0, keepalive_timeout=IDLE_SECONDS, resolver=self._resolver)
+        _connectors.add(self._connector)
+        self.session = aiohttp.ClientSession(
+            connector=self._connector,
             cookie_jar=aiohttp.DummyCookieJar(),
             # Without Accept-Encoding, proxies do not compress, so a response has the stored bytes.
             skip_auto_headers=("accept", "accept-encoding", "content-type"),
@@ -101,6 +104,21 @@ class AsyncHttp:
             max_field_size=MAX_HEAD_BYTES,
             max_headers=MAX_HEADERS,
         )
+
+    def __del__(self) -> None:
+        self.session.detach()
+
+    async def close(self) -> None:
+        await self._connector.close()
+        await self._resolver.close()
+
+
+class AsyncHttp:
+    """The connections of one event loop."""
+
+    def __init__(self, settings: PoolSettings) -> None:
+        self._settings = settings
+        self._pool: Pool | None = None
         self._distrusted: set[str] = set()
         self._used_at = -math.inf
         self._users = 0
@@ -138,9 +156,9 @@ class AsyncHttp:
     async def close(self) -> None:
         """Closes the connections once the requests in progress have ended."""
         self._is_closing = True
-        if not self._users:
-            await self._session.close()
-            await self._resolver.close()
+        if not self._users and self._pool is not None:
+            pool, self._pool = self._pool, None
+            await pool.close()
 
     async def _leave(self) -> None:
         self._users -= 1
@@ -157,7 +175,9 @@ class AsyncHttp:
             self._distrusted.discard(origin)
             call.headers["connection"] = "close"
         upload = Upload(call) if len(call.body) > PIECE_BYTES else None
-        request = self._session.request(
+        # After `close`, a call that has waited for its batch or for `max_connections` needs a pool again.
+        self._pool = self._pool or Pool(self._settings)
+        request = self._pool.session.request(
             call.method,
             URL(origin + call.path, encoded=True),
             headers=call.headers,
