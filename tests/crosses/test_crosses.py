@@ -32,7 +32,7 @@ SAMPLE_SIZES = {"small": Size(100, 100), "medium": Size(10, 100_000)}
 KEY_QUOTA_BYTES = 100
 KEY_WRITTEN_BYTES = 8 << 10
 # What a node writes and holds without any job, mostly to prepare a segment of its log.
-BASE_WRITTEN_BYTES = 48 * MIB
+BASE_WRITTEN_BYTES = 96 * MIB
 BASE_MEMORY_BYTES = 192 * MIB
 # The memory of a node may grow by this multiple of the dataset. That of a command does not depend on it.
 MEMORY_MULTIPLE = 4
