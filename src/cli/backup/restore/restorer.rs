@@ -14,7 +14,7 @@ use super::namespaces::NamespaceChanges;
 use super::plan::{Comparison, Counts, Plan, next_write};
 use super::source::{LaterKeys, Source};
 use super::{credentials, removals};
-use crate::backup::manifest::{Manifest, send_json};
+use crate::backup::manifest::{Manifest, fetch_json, send_json};
 use crate::backup::runs::{RecordKind, Run, Runs};
 use crate::backup::{Restore, marker};
 use crate::data::exporter::ReadQuorum;
@@ -24,12 +24,16 @@ use crate::data::pages::has_keys;
 use crate::data::session::Session;
 use crate::process::escape::Escaped;
 use anyhow::{Result, anyhow, bail, ensure};
-use dunlin_api::{MemberState, RecoveryRequest, Ring, UnfinishedRestore};
+use dunlin_api::{LayoutReport, MemberState, RecoveryRequest, Ring, UnfinishedRestore};
 use dunlin_client::{Method, Request};
 use dunlin_runtime::maintenance::restore::Existing;
 use indicatif::{ProgressBar, ProgressFinish};
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Time between two checks of a recovery that has outlasted its request.
+const RECOVERY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A restore that has passed its first checks, and has changed nothing yet.
 pub(in crate::backup) struct Restorer<'a> {
@@ -138,8 +142,7 @@ impl<'a> Restorer<'a> {
         let progress = ProgressBar::new(counts.created + counts.overwritten).with_finish(ProgressFinish::AndClear);
         self.namespaces.patches.apply(session).await?;
         if self.needs_recovery {
-            // A recovery loses nothing in a cluster whose quorums are intact.
-            send_json(session, Method::POST, "/admin/recover", &RecoveryRequest { accept_data_loss: true }).await?;
+            raise_revisions(session).await?;
         }
         let summary = import(session, records, skipped, &progress).await?;
         marker::remove(session, &self.access.id).await?;
@@ -215,6 +218,29 @@ async fn import(
     let summary = import_lines(session, lines, &mut Escaped(io::stderr())).await?;
     ensure!(!summary.has_retryable_failures(), "{summary}");
     Ok(summary)
+}
+
+/// Forces a recovery, which loses nothing in a cluster whose quorums are intact. With many partitions it outlasts its
+/// request, and a repeat would only begin another.
+async fn raise_revisions(session: &Session) -> Result<()> {
+    let report = async || fetch_json::<LayoutReport>(session, "/admin/layout").await;
+    let before = report().await?.layout.strong.base_revision;
+    let recovery = RecoveryRequest { accept_data_loss: true };
+    let response = session.client().send(Request::raw(Method::POST, "/admin/recover").json(&recovery)).await;
+    if response.is_ok_and(|response| response.status.is_success()) {
+        return Ok(());
+    }
+    loop {
+        let LayoutReport { layout, live, blocked, .. } = report().await?;
+        if layout.strong.base_revision == before {
+            return send_json(session, Method::POST, "/admin/recover", &recovery).await;
+        }
+        if live.len() == 1 {
+            return Ok(());
+        }
+        ensure!(blocked.is_none(), "the revisions of strong keys cannot be raised while a node is down");
+        tokio::time::sleep(RECOVERY_POLL_INTERVAL).await;
+    }
 }
 
 /// Returns whether to raise the revisions by a forced recovery. They rise anyway in the backup's own cluster, unless that
