@@ -31,7 +31,7 @@ pub struct TxnComparison {
     /// Replaces `key` with base64, for bytes that are not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_b64: Option<String>,
-    /// The value, if it is UTF-8. Other JSON than a string stands for its exact text.
+    /// The value, if it is UTF-8. Other JSON than a string, of up to 4,096 bytes, is compared as JSON.
     #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Value>)]
     pub value: Option<String>,

@@ -5,11 +5,12 @@ use serde_json::Value;
 
 /// A member whose value must be quoted.
 struct Operand<'a> {
-    text: &'a str,
+    /// All text from the name of the member on.
+    start: &'a str,
     /// All text after the value.
     rest: &'a str,
-    /// Whether it is the value of a put without a content type.
-    needs_type: bool,
+    /// The members that replace it.
+    quoted: String,
 }
 
 /// Rewrites the body of a batch or a transaction, so that each value, patch and `where` that is other JSON than a string
@@ -24,12 +25,9 @@ pub fn quote_operands(body: &[u8]) -> Option<String> {
         match tokens.token() {
             "" => return Some(quoted + uncopied),
             "{" if depth == 2 => {
-                if let Some(Operand { text, rest, needs_type }) = find_operand(&mut tokens) {
-                    quoted.push_str(uncopied.get(..uncopied.len() - rest.len() - text.len())?);
-                    quoted.push_str(&Value::from(text).to_string());
-                    if needs_type {
-                        quoted.push_str(r#","content_type":"application/json""#);
-                    }
+                if let Some(Operand { start, rest, quoted: members }) = find_operand(&mut tokens) {
+                    quoted.push_str(uncopied.get(..uncopied.len() - start.len())?);
+                    quoted.push_str(&members);
                     uncopied = rest;
                 }
             }
@@ -42,23 +40,33 @@ pub fn quote_operands(body: &[u8]) -> Option<String> {
 
 /// Consumes the members of an operation or a comparison.
 fn find_operand<'a>(tokens: &mut Tokens<'a>) -> Option<Operand<'a>> {
-    let mut is_put = false;
+    let mut operation = None;
     let mut has_type = false;
     let mut found = None;
     while tokens.has_item() {
+        let start = tokens.rest();
         let name = tokens.token();
         let value = tokens.value();
         match name {
-            r#""op""# => is_put = value == r#""put""#,
+            r#""op""# => operation = Some(value),
             r#""content_type""# => has_type = true,
             // `null` is how JavaScript encodes a missing value.
             r#""value""# | r#""patch""# | r#""where""# if !value.starts_with('"') && value != "null" => {
-                found = Some((value, tokens.rest()));
+                found = Some((start, name, value, tokens.rest()));
             }
             _ => {}
         }
     }
-    found.map(|(text, rest)| Operand { text, rest, needs_type: is_put && !has_type })
+    let (start, name, text, rest) = found?;
+    let quoted = match (operation, name) {
+        // Encoders differ in whitespace, the order of members and the notation of numbers, so the bytes must not decide.
+        (None, r#""value""#) => format!(r#""where": {}"#, Value::from(format!(r#"[{{"field":"","eq":{text}}}]"#))),
+        (Some(r#""put""#), _) if !has_type => {
+            format!(r#"{name}: {},"content_type":"application/json""#, Value::from(text))
+        }
+        _ => format!("{name}: {}", Value::from(text)),
+    };
+    Some(Operand { start, rest, quoted })
 }
 
 #[cfg(test)]
@@ -73,10 +81,10 @@ mod tests {
                 r#"{"op": "put", "value": 1.10 }"#,
                 r#"{"op": "put", "value": "1.10","content_type":"application/json" }"#,
             ),
-            (r#"{"op":"put","value":[1],"content_type":"a/b"}"#, r#"{"op":"put","value":"[1]","content_type":"a/b"}"#),
+            (r#"{"op":"put","value":[1],"content_type":"a/b"}"#, r#"{"op":"put","value": "[1]","content_type":"a/b"}"#),
             (
                 r#"{"value": true}, {"value": null}, {"value": "1"}"#,
-                r#"{"value": "true"}, {"value": null}, {"value": "1"}"#,
+                r#"{"where": "[{\"field\":\"\",\"eq\":true}]"}, {"value": null}, {"value": "1"}"#,
             ),
         ] {
             let body = |operations| format!(r#"{{"ops": [{operations}]}}"#);

@@ -32,6 +32,27 @@ fn etag_of_a_404_matches_while_the_key_has_no_value() {
 }
 
 #[test]
+fn json_value_in_a_comparison_equals_its_other_encodings() {
+    let (_cluster, node) = single_node(&[]);
+    expect(200, make_strong(&node, "s/"));
+    let compare = |given: &str| {
+        node.send(post("/txn", &json!(null)).body(format!(r#"{{"if": [{{"value": {given}, "key": "s/a"}}]}}"#)))
+    };
+    for (stored, given, is_equal) in [
+        (r#"{"b":"\u00e9","a":[1]}"#, r#"{"a": [1], "b": "é"}"#, true),
+        (r#"{"a":1,"b":2}"#, r#"{"a": 1}"#, false),
+        ("1.0", "1", true),
+        ("12345678901234567890123", "12345678901234567890124", false),
+        ("1.0", r#""1""#, false),
+        ("text", "1", false),
+    ] {
+        assert!(node.send(put("s/a", stored)).status.is_success());
+        assert_eq!(expect(200, compare(given)).json().unwrap()["succeeded"], is_equal, "{stored} and {given}");
+    }
+    expect_problem(400, "parameter_invalid", compare(&json!(["x".repeat(5_000)]).to_string()));
+}
+
+#[test]
 fn json_values_need_no_quotes_and_keep_their_text() {
     let (_cluster, node) = single_node(&[]);
     expect(200, make_strong(&node, "s/"));
