@@ -257,7 +257,7 @@ impl NewContent {
 pub enum Condition {
     /// No precondition.
     Always,
-    /// `If-Match: "t", ...`: the hash of the live dots is one of these.
+    /// `If-Match: "t", ...`: the hash of the live dots is one of these, which may include [`Condition::NO_VALUE`].
     LiveHashIn(Vec<u64>),
     /// `If-Match: *`: the key has a live version.
     Exists,
@@ -271,6 +271,9 @@ pub enum Condition {
 }
 
 impl Condition {
+    /// In [`Condition::LiveHashIn`], matches a key without a value. For a binary before cluster version 6, it matches nothing.
+    pub const NO_VALUE: u64 = u64::MAX;
+
     /// Returns the mode of a write that has this condition and the context `seen`, over the state `visible`.
     pub fn write_mode(&self, seen: Option<&DotSet>, visible: &Filled) -> WriteMode {
         let plain = visible.versions.iter().filter(|version| version.content.mode == WriteMode::Plain);
@@ -291,7 +294,9 @@ impl Condition {
             Condition::Always => true,
             Condition::Exists => lives(),
             Condition::Absent => !lives(),
-            Condition::LiveHashIn(hashes) => lives() && hashes.contains(&visible.live_hash()),
+            Condition::LiveHashIn(hashes) => {
+                hashes.contains(&if lives() { visible.live_hash() } else { Condition::NO_VALUE })
+            }
             Condition::LiveHashNotIn(hashes) => !lives() || !hashes.contains(&visible.live_hash()),
             Condition::AsSibling => false,
         }

@@ -120,9 +120,10 @@ impl EntityTags<Token> {
 impl VerifiedPreconditions {
     /// Returns whether `if_match` allows this state. The tag of a 404 stands for the absence of a value.
     pub(super) fn allows(&self, live_hash: Option<u64>) -> bool {
-        self.if_match
-            .as_ref()
-            .is_none_or(|tags| tags.matches(live_hash) || (live_hash.is_none() && tags.is_of_absence()))
+        self.if_match.as_ref().is_none_or(|tags| match tags {
+            EntityTags::Any => live_hash.is_some(),
+            EntityTags::Listed(_) => tags.matches(live_hash.or(Some(0))),
+        })
     }
 
     /// Converts the preconditions for a write. Without an explicit context, the `if_match` tags serve as the context.
@@ -134,7 +135,8 @@ impl VerifiedPreconditions {
             (Some(EntityTags::Any), None) => (context, Condition::Exists),
             (Some(tags), None) if tags.is_of_absence() => (context, Condition::Absent),
             (Some(EntityTags::Listed(tokens)), None) => {
-                (context.or_else(|| Some(union(&tokens))), Condition::LiveHashIn(hashes(&tokens)))
+                let state_of = |token: &Token| if token.live_hash == 0 { Condition::NO_VALUE } else { token.live_hash };
+                (context.or_else(|| Some(union(&tokens))), Condition::LiveHashIn(tokens.iter().map(state_of).collect()))
             }
             (None, Some(EntityTags::Any)) => (context, Condition::Absent),
             (None, Some(EntityTags::Listed(tokens))) => (context, Condition::LiveHashNotIn(hashes(&tokens))),

@@ -21,7 +21,12 @@ fn etag_of_a_404_matches_while_the_key_has_no_value() {
         expect(201, create(&etag));
         assert_ne!(expect(412, create(&etag)).header("etag"), Some(etag.as_str()));
         expect(204, node.send(delete(key)));
-        expect(201, create(&absence()));
+        let first = expect(201, create(&absence())).header("etag").unwrap().to_owned();
+        let either = format!("{etag}, {first}");
+        expect(204, create(&either));
+        expect(412, create(&either));
+        expect(204, node.send(delete(key)));
+        expect(201, create(&either));
         expect(204, node.send(put(key, "x").query("ttl", "1ms")));
         let etag = absence();
         assert_eq!(expect_problem(412, "precondition_failed", create("\"unknown\""))["retryable"], false);
