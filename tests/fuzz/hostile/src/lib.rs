@@ -33,7 +33,7 @@ pub use recovery::RECOVERY;
 pub use requests::REQUESTS;
 pub use scoped_token::SCOPED_TOKEN;
 pub use settings::SETTINGS;
-pub use support::history::history_messages;
+pub use support::history::{history_messages, version_6_messages};
 pub use support::messages::{counter_messages, messages, page_messages};
 pub use support::metadata::{metadata_messages, update_messages};
 pub use support::patches::patch_messages;

@@ -201,6 +201,9 @@ fn messages_and_records_of_every_version_match_their_golden_files() {
         assert_golden(version, "metadata", hostile::metadata_messages().into_iter().enumerate().map(frame));
         assert_golden(version, "history", hostile::history_messages().into_iter().enumerate().map(frame));
         assert_golden(version, "updates", hostile::update_messages().into_iter().enumerate().map(frame));
+        if version >= ClusterVersion::V6 {
+            assert_golden(version, "added-fields", hostile::version_6_messages().into_iter().enumerate().map(frame));
+        }
     }
 }
 

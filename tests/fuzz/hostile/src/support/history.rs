@@ -2,8 +2,8 @@
 
 use super::messages::{state, strong_key, vote};
 use dunlin_core::replication::{
-    Condition, Explain, LogReport, Message, Step, StepResult, StrongMessage, StrongRequest, StrongResponse,
-    Transaction, VoteReport,
+    Condition, Explain, KeyOperation, KeyUpdate, LogReport, Message, Options, Step, StepResult, StrongMessage,
+    StrongRequest, StrongResponse, Transaction, VoteReport,
 };
 use dunlin_model::base::WallTime;
 use dunlin_model::causal::Content;
@@ -59,4 +59,39 @@ pub fn history_messages() -> Vec<Message> {
     ];
     let requests = proposals.into_iter().chain(others).map(|request| StrongMessage::Request(1, request));
     requests.chain(responses.map(|response| StrongMessage::Response(1, response))).map(Message::Strong).collect()
+}
+
+/// Returns messages with the fields that cluster version 6 has added to authors, changes and updates.
+pub fn version_6_messages() -> Vec<Message> {
+    let (key, partition) = strong_key();
+    let author = |is_restore, changes| Author { caller: "user ann".into(), transaction: 8, is_restore, changes };
+    let version = state().versions[0].clone();
+    let mut touch = Change {
+        key: key.clone(),
+        kind: ChangeKind::Put,
+        revision: 3,
+        time: WallTime(9),
+        author: Some(author(false, Some(2))),
+        value: Some(RecordedValue::new(&version, usize::MAX)),
+        previous: Some(RecordedValue::new(&version, usize::MAX)),
+        shares_value: false,
+    };
+    touch.share_value();
+    assert!(touch.shares_value);
+    let stored = Content { value: rmp_serde::to_vec(&touch).unwrap().into(), ..Content::clone(&version.content) };
+    let release = |content, author| {
+        let change = KeyChange::new(1, content).in_batch(None, 0, author);
+        Step::ReleaseAll(Attempt { started: 5, id: 6 }, [(key.clone(), Some(change))].into())
+    };
+    let increment = KeyOperation::Increment { by: -2, ttl_ms: Some(5) };
+    let update = KeyUpdate::new(key.clone(), increment, Condition::Always, &Options::default());
+    let steps = [
+        release(None, Some(author(true, None))),
+        release(None, Some(author(false, Some(2)))),
+        release(None, Some(author(true, Some(128)))),
+        release(Some(Arc::new(stored)), None),
+        Step::Update(KeyUpdate { is_counted: true, ..update }.into()),
+    ];
+    let proposals = steps.map(|step| StrongRequest::Propose { partition, step, timeout_ms: 500, explain: Explain::No });
+    proposals.map(|request| Message::Strong(StrongMessage::Request(1, request))).into()
 }
