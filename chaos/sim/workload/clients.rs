@@ -337,6 +337,9 @@ impl Clients {
             ClientRequest::Command(command) => {
                 (command.options.timeout_ms, Input::Command { request, command: command.into() })
             }
+            ClientRequest::Idempotent(command) => {
+                (command.options.timeout_ms, Input::Command { request, command: command.into() })
+            }
             ClientRequest::List(command) => {
                 (command.options.timeout_ms, Input::List { request, command: Box::new(command) })
             }

@@ -82,6 +82,8 @@ struct PendingRequest {
 pub(crate) enum ClientRequest {
     /// A read or write of one key.
     Command(Command),
+    /// A write with an idempotency key.
+    Idempotent(dunlin_core::replication::KeyRequest),
     /// A listing of one page of keys.
     List(ListCommand),
     Strong(dunlin_core::replication::StrongCommand),

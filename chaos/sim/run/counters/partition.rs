@@ -1,7 +1,7 @@
 //! Updates counters and a set on both sides of a network partition. The set has one key per member.
 
-use super::requests::{expect, increment, send, start};
-use crate::config::{RunConfig, pick, placed_key};
+use super::requests::{expect, increment, send, send_once, start};
+use crate::config::{RunConfig, eventual_key, pick, placed_key};
 use crate::run::actor_churn::{collect_actors, config, replace_disk};
 use crate::run::probes::{call, list};
 use crate::run::simulation::Simulation;
@@ -32,6 +32,7 @@ struct Sides {
 pub fn partitioned_updates(seed: u64) -> Result<(), String> {
     let mut sides = Sides::new(seed)?;
     let tokens = sides.write_initial_values()?;
+    sides.write_once(0)?;
     let world = &mut sides.simulation.world;
     world.transport.network().isolate(&sides.others, world.nodes.len());
     sides.simulation.run_for(DETECTION_TIME);
@@ -43,14 +44,15 @@ pub fn partitioned_updates(seed: u64) -> Result<(), String> {
     sides.check()?;
     replace_disk(&mut sides.simulation, sides.remover);
     // The writes after the second round fold the subtotals.
-    for _ in 0..2 {
+    for round in 1..=2 {
+        sides.write_once(round)?;
         collect_actors(&mut sides.simulation);
         for name in ["sum", "deleted", "restored"] {
             sides.send(sides.remover, name, increment(0))?;
         }
         sides.check()?;
     }
-    Ok(())
+    sides.write_once(3)
 }
 
 impl Sides {
@@ -62,6 +64,7 @@ impl Sides {
             nodes,
             initial_nodes: nodes,
             zones: 2,
+            counters: 1,
             partition_keys: true,
             actor_gc: ActorGcMode::OnRequest,
             ..config(&mut random)
@@ -90,6 +93,24 @@ impl Sides {
             send(&mut self.simulation, self.others[0], &key, operation, Quorum::All)?;
         }
         Ok([self.expect("set/contested", Some(""))?, self.expect("set/removed", Some(""))?])
+    }
+
+    /// Sends the same increment and the same reset with idempotency keys to every node, between plain increments.
+    fn write_once(&mut self, round: u8) -> Result<(), String> {
+        let simulation = &mut self.simulation;
+        // The register takes such writes only in a namespace of counters.
+        let [sum, reset] = [1, 2].map(|suffix| eventual_key(simulation.world.cx.config(), 0, suffix));
+        let nodes = simulation.world.nodes.len();
+        for node in 0..nodes {
+            send_once(simulation, node, &sum, increment(100), 2 * round)?;
+            let set = Operation::Counter(CounterOperation::Set { value: 50, ttl_ms: None });
+            send_once(simulation, node, &reset, set, 2 * round + 1)?;
+            for key in [&sum, &reset] {
+                send(simulation, node, key, increment(1), Quorum::All)?;
+            }
+        }
+        expect(simulation, &sum, Some(&((100 + nodes) * (usize::from(round) + 1)).to_string()))?;
+        expect(simulation, &reset, Some(&(50 + nodes).to_string())).map(drop)
     }
 
     fn update_counters(&mut self) -> Result<(), String> {

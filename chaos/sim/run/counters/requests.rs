@@ -6,10 +6,17 @@ use crate::machine::DunlinMachine;
 use crate::run::probes::call;
 use crate::run::simulation::Simulation;
 use crate::workload::ClientRequest;
-use dunlin_core::replication::{Command, CounterOperation, KeyView, Operation, Options, Outcome, Quorum, Sloppiness};
+use dunlin_core::replication::{
+    Command, CounterOperation, Idempotency, IdempotencyKey, KeyRequest, KeyView, Operation, Options, Outcome, Quorum,
+    Sloppiness,
+};
 use dunlin_model::base::{Key, Random, WallTime};
 use dunlin_model::causal::Filled;
 use dunlin_model::policy::Namespace;
+use std::time::Duration;
+
+/// Enough attempts for a register to recover from a lost disk.
+const MAX_ATTEMPTS: usize = 60;
 
 /// Starts a cluster without random clients.
 pub(super) fn start(config: RunConfig, random: Random) -> Simulation {
@@ -38,6 +45,30 @@ pub(super) fn send(
         Some(outcome @ (Outcome::Read(_) | Outcome::Written(_) | Outcome::Incremented { .. })) => Ok(outcome),
         other => Err(format!("{command:?} at node {node} returned {other:?}; {:?}", simulation.world.cx.violations())),
     }
+}
+
+/// Sends a write with the idempotency key `id` to `node`, and repeats it while it fails.
+pub(super) fn send_once(
+    simulation: &mut Simulation,
+    node: usize,
+    key: &Key,
+    operation: Operation,
+    id: u8,
+) -> Result<(), String> {
+    let idempotency_key = IdempotencyKey { id: [id; 32], fingerprint: [id; 32], claim: None, is_automatic: false };
+    let idempotency =
+        Idempotency::of_keys(idempotency_key, &[key], simulation.world.nodes.newest_layout().partitioning);
+    let request =
+        KeyRequest { idempotency, ..Command { key: key.clone(), operation, options: Options::default() }.into() };
+    let mut outcome = None;
+    for _ in 0..MAX_ATTEMPTS {
+        outcome = call(simulation, &[node], ClientRequest::Idempotent(request.clone()));
+        if matches!(outcome, Some(Outcome::Written(_) | Outcome::Incremented { .. })) {
+            return Ok(());
+        }
+        simulation.run_for(Duration::from_secs(1));
+    }
+    Err(format!("{request:?} at node {node} returned {outcome:?}"))
 }
 
 /// Reads `key` from all replicas, and checks that a client sees exactly the value `expected`. Returns the key's state.
