@@ -51,7 +51,7 @@ pub(super) async fn list_readable_namespaces(request: ApiRequest) -> Result<Resp
     grants.retain(|grant| grant.role >= Role::Read);
     let mut prefixes = all_prefixes(service);
     // This fails while the node has just started, and may not know the current namespaces.
-    if let Some(key) = request.caller.only_key().and_then(|key| Key::new(key.to_vec()).ok()) {
+    if let Some(key) = request.caller.only_key().and_then(|key| Key::new(key).ok()) {
         request.caller.authorize_key(Role::Read, &key)?;
         prefixes.retain(|prefix| key.as_bytes().starts_with(prefix.as_bytes()));
     } else if let Some(grant) = grants.first() {
