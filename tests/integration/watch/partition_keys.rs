@@ -4,7 +4,7 @@ use super::fixture::{Stream, succeed};
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::dunlin;
 use crate::support::requests::set_namespace;
-use dunlin_client::{Request, escaped};
+use dunlin_client::{Method, Request, escaped};
 use serde_json::json;
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -47,6 +47,7 @@ fn partition_key_stays_usable_while_a_get_of_its_keys_works() {
         assert!(output.status.success(), "{output:?}");
     };
     run(&["backup", "--prefix", &format!("{with_majority}/"), "--to", files.path("backup").to_str().unwrap()]);
-    send(Request::put(with_majority.as_bytes(), "holder").query("ttl", "3s"));
+    let lock = json!({"key": with_majority, "holder": "another", "ttl": "3s"});
+    send(Request::raw(Method::POST, "/locks/acquire").json(&lock));
     run(&["lock", &with_majority, "--", "true"]);
 }
