@@ -22,6 +22,9 @@ const MAX_PROTECTED_BYTES: u64 = 256 << 20;
 /// small steps.
 const SEGMENT_DIVISOR: u64 = 8;
 
+/// The free space is near the reserve below this many reserves.
+const NEAR_RESERVES: u64 = 4;
+
 /// Puts resume once the free space exceeds the reserve by one part in this many, so that the state does not flap.
 const HYSTERESIS_DIVISOR: u64 = 8;
 
@@ -56,6 +59,20 @@ pub(crate) enum SegmentUse {
     Deletes,
     /// Recovery, or sealing the previous segment.
     Maintenance,
+}
+
+/// The part of the free space that a new segment may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct SpaceClaim {
+    pub(crate) purpose: SegmentUse,
+    /// This much must stay free besides the part of the reserve that `purpose` may not use.
+    pub(crate) spared_bytes: u64,
+}
+
+impl From<SegmentUse> for SpaceClaim {
+    fn from(purpose: SegmentUse) -> Self {
+        SpaceClaim { purpose, spared_bytes: 0 }
+    }
 }
 
 impl Reserve {
@@ -107,6 +124,11 @@ impl Reserve {
         }
     }
 
+    /// Returns whether the free space is only a few times the reserve.
+    pub(crate) fn is_near(self, disk: &impl Disk) -> bool {
+        self.free(disk) < NEAR_RESERVES * self.bytes
+    }
+
     /// Returns the free bytes, or the maximum if there is no reserve or the file system does not report them.
     pub(crate) fn free(self, disk: &impl Disk) -> u64 {
         if self.bytes == 0 { u64::MAX } else { disk.free_space().map_or(u64::MAX, |(free, _)| free) }
@@ -118,13 +140,13 @@ impl Reserve {
     }
 
     /// Returns the largest size of a new segment, or `None` if it may not even have the `needed` bytes.
-    pub(crate) fn segment_limit(self, disk: &impl Disk, purpose: SegmentUse, needed: u64) -> Option<u64> {
-        let floor = match purpose {
+    pub(crate) fn segment_limit(self, disk: &impl Disk, claim: SpaceClaim, needed: u64) -> Option<u64> {
+        let floor = match claim.purpose {
             SegmentUse::Values => self.recovery_bytes(),
             SegmentUse::Deletes => self.protected_bytes / 16 * 5,
             SegmentUse::Maintenance => 0,
         };
-        let usable = self.free(disk).saturating_sub(floor);
+        let usable = self.free(disk).saturating_sub(floor + claim.spared_bytes);
         (usable >= needed).then_some((usable / SEGMENT_DIVISOR).max(needed))
     }
 }

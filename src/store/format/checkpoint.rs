@@ -99,7 +99,8 @@ impl Checkpoint {
         let name = checkpoint_name(sequence);
         remove_if_exists(disk, &name)?;
         let file = disk.create(&name)?;
-        disk.write_at(&file, 0, &bytes)?;
+        // A partial file would keep the last free bytes, which a restart needs.
+        disk.write_at(&file, 0, &bytes).inspect_err(|_| _ = disk.remove(&name))?;
         disk.sync(&file)?;
         let checksum = envelope::decode(MAGIC, &bytes).map_or(0, |envelope| envelope.checksum);
         Ok(CheckpointStamp { sequence, checksum, data_key })

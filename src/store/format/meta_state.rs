@@ -110,6 +110,12 @@ impl PartitionDeltas {
         self.blocks.values().flat_map(|block| block.keys().copied())
     }
 
+    /// Iterates over the partitions whose votes these changes replace, with the new votes.
+    pub(crate) fn votes(&self) -> impl Iterator<Item = (&PartitionId, &RegisterVote)> {
+        let deltas = self.blocks.values().flat_map(|block| block.iter());
+        deltas.filter_map(|(partition, delta)| Some((partition, delta.vote.as_ref()?)))
+    }
+
     /// Returns whether an object record is newer than each `Drop` of its partition among these changes.
     pub(crate) fn keeps(&self, partition: PartitionId, sequence: Sequence) -> bool {
         !self.has_drops || self.get(partition).is_none_or(|delta| sequence > delta.meta.dropped)

@@ -1,7 +1,7 @@
 //! Creates segment files, in the background whenever possible.
 
 use crate::disk::files::remove_if_exists;
-use crate::disk::reserve::{Reserve, SegmentUse, reserved};
+use crate::disk::reserve::{Reserve, SegmentUse, SpaceClaim, reserved};
 use crate::format::names::{segment_name, unfinished_name};
 use crate::segment::header::SEGMENT_HEADER_BYTES;
 use crate::{Disk, DiskError, Durability};
@@ -116,7 +116,7 @@ impl<F> SegmentAllocator<F> {
     /// Returns whether there is no spare, and the disk has plenty of space for one.
     pub(super) fn wants_spare(&self, disk: &impl Disk) -> bool {
         self.spare.is_none()
-            && self.reserve.segment_limit(disk, SegmentUse::Values, 0) >= Some(self.segment_bytes.into())
+            && self.reserve.segment_limit(disk, SegmentUse::Values.into(), 0) >= Some(self.segment_bytes.into())
     }
 
     /// `batch_bytes` is the average size of the recent batches.
@@ -152,7 +152,7 @@ impl<F> SegmentAllocator<F> {
         &mut self,
         disk: &D,
         batch: usize,
-        purpose: SegmentUse,
+        claim: SpaceClaim,
         active: u32,
     ) -> Result<NextSegment<F>, DiskError> {
         match self.spare.take() {
@@ -171,7 +171,7 @@ impl<F> SegmentAllocator<F> {
             self.lagging = true;
             (self.segment_bytes, Space::Reserved)
         };
-        let limit = self.reserve.segment_limit(disk, purpose, segment_size(0, batch).into());
+        let limit = self.reserve.segment_limit(disk, claim, segment_size(0, batch).into());
         let limit = limit.ok_or_else(|| reserved(unfinished_name(self.next_number).0))?;
         let bytes = u64::from(bytes).min(limit - limit % PAGE_BYTES as u64) as u32;
         let next = NextSegment::create(disk, self.next_number, segment_size(bytes, batch), space, None)?;

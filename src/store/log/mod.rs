@@ -14,6 +14,7 @@
 //! has a key file and the manifest lists it. The active and finished segments form the *tail* of the log.
 
 pub(crate) mod allocator;
+mod claim;
 mod compactions;
 pub(crate) mod directory;
 pub(crate) mod jobs;

@@ -1,21 +1,24 @@
 //! Writes batches to the active segment and rolls over to a new segment when it is full.
 
 use super::allocator::{NextSegment, PAGE_BYTES, Preallocation, SegmentAllocator};
+use super::claim::claim_of;
 use super::directory::{AppendError, LogDirectory};
 use super::manifest::ManifestStore;
-use crate::disk::reserve::SegmentUse;
+use crate::disk::reserve::{SegmentUse, SpaceClaim};
 use crate::format::manifest::Durability;
 use crate::segment::frame::{EncodedRecord, FramePosition};
 use crate::segment::header::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::segment::identifiers::IdentifierWriter;
 use crate::segment::tail::TailSegment;
 use crate::{Disk, RecordLocation, Sequence};
-use dunlin_model::causal::is_deleted;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Maximum size of a batch, because offsets in a segment are 32 bits.
 const MAX_BATCH_BYTES: usize = u32::MAX as usize - SEGMENT_HEADER_BYTES - PAGE_BYTES;
+
+/// A larger batch is checked against the free space even if it fits into the active segment.
+const MAX_UNCHECKED_BYTES: usize = 256 << 10;
 
 /// Owns the unsealed segments and tracks how much of the log is written and synced.
 pub(crate) struct Writer<D: Disk> {
@@ -154,15 +157,20 @@ impl<D: Disk> Writer<D> {
             return Err(AppendError::Full);
         }
         let Some((first, last)) = records.first().zip(records.last()) else { return Ok(Vec::new()) };
+        let claim = |writer: &Self, manifest: &ManifestStore| match writer.phase {
+            Phase::Recovering => SegmentUse::Maintenance.into(),
+            Phase::Serving => {
+                claim_of(records.iter().map(|encoded| encoded.record), &manifest.shared_meta_state(), writer.tails())
+            }
+        };
         if self.active.as_ref().is_none_or(|active| active.bytes - active.tail.end < total as u32) {
-            let purpose = match self.phase {
-                Phase::Recovering => SegmentUse::Maintenance,
-                Phase::Serving if records.iter().all(|encoded| is_deleted(encoded.record.body.versions())) => {
-                    SegmentUse::Deletes
-                }
-                Phase::Serving => SegmentUse::Values,
-            };
-            self.roll_over(directory, manifest, first.sequence, total, purpose)?;
+            self.roll_over(directory, manifest, first.sequence, total, claim(self, manifest))?;
+        } else if total > MAX_UNCHECKED_BYTES && self.allocator.reserve().is_near(directory.disk()) {
+            // The segment may have been started for deletes.
+            let claim = claim(self, manifest);
+            if claim.spared_bytes > 0 && self.allocator.reserve().segment_limit(directory.disk(), claim, 1).is_none() {
+                return Err(AppendError::Full);
+            }
         }
         let active = self.active.as_mut().expect("a rollover leaves an active segment");
         let TailSegment { segment, generation, end, .. } = active.tail;
@@ -214,7 +222,7 @@ impl<D: Disk> Writer<D> {
         directory: &mut LogDirectory<D>,
         manifest: &mut ManifestStore,
     ) -> Result<(), AppendError> {
-        self.roll_over(directory, manifest, Sequence(self.last.0 + 1), 0, SegmentUse::Maintenance)
+        self.roll_over(directory, manifest, Sequence(self.last.0 + 1), 0, SegmentUse::Maintenance.into())
     }
 
     /// Starts a segment with room for `batch` bytes, whose first record will be `first`. Syncs the previous segment
@@ -225,9 +233,9 @@ impl<D: Disk> Writer<D> {
         manifest: &mut ManifestStore,
         first: Sequence,
         batch: usize,
-        purpose: SegmentUse,
+        claim: SpaceClaim,
     ) -> Result<(), AppendError> {
-        let next = self.allocator.take(directory.disk(), batch, purpose, self.active_segment());
+        let next = self.allocator.take(directory.disk(), batch, claim, self.active_segment());
         let next = next.map_err(|error| directory.poison_unless_full(error))?;
         self.sync_pending(directory)?;
         let NextSegment { segment, ref file, bytes } = next;

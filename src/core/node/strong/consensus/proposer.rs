@@ -13,7 +13,7 @@ use super::losses::Loss;
 use super::proposal::Proposal;
 use super::read::{self, LoadError};
 use super::replicate::{Replication, Waiter};
-use super::unstored::{Reservation, UnstoredBytes};
+use super::unstored::{Reservation, UnstoredBytes, keep_after_failure};
 use super::voters::{
     Voters, check_majority, check_reachable, continued, first_register, has_lasting_voter_id, is_rebuildable,
     may_rebuild, next_voters, too_few_voters,
@@ -549,11 +549,13 @@ impl Proposer {
             let handle = self.handle.clone();
             let stamp = chosen.head.stamp;
             let dots = write.dots.clone();
-            let reserved = reserved.clone();
+            let reserved = reserved.clone().map(|reserved| (self.io.clone(), reserved));
             let replication = Replication::new(&self.io, &self.config, (self.partition, stamp), key, write);
             self.io.spawn(replication.run(waiters.remove(key).unwrap_or_default(), move |is_stored| {
                 handle.send(if is_stored { Input::Stored(stamp.ballot, dots) } else { Input::NotStored(dots) });
-                drop(reserved);
+                if let Some((io, reserved)) = reserved.filter(|_| !is_stored) {
+                    keep_after_failure(&io, reserved);
+                }
             }));
         }
         let replicas = self.io.view().layout().copies();

@@ -36,6 +36,9 @@ const MAX_WAITING_STEPS: usize = 4096;
 const TARGET_TIME: Duration = Duration::from_millis(250);
 const TARGET_ROUND_TRIPS: u32 = 4;
 
+/// A write that could not be stored keeps its reservation for this long. By then, a full disk refuses further values.
+const FAILURE_HOLD_TIME: Duration = Duration::from_secs(2);
+
 /// One shard's share of the limit. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct UnstoredBytes(Arc<Mutex<Queue<oneshot::Sender<Reservation>>>>);
@@ -155,6 +158,15 @@ impl fmt::Debug for Reservation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Reservation").field("bytes", &self.bytes).finish_non_exhaustive()
     }
+}
+
+/// Delays the release of reservations whose values remain in their register.
+pub(super) fn keep_after_failure(io: &Io, reserved: Arc<Vec<Reservation>>) {
+    let task_io = io.clone();
+    io.spawn(async move {
+        task_io.sleep_until(task_io.after(FAILURE_HOLD_TIME)).await;
+        drop(reserved);
+    });
 }
 
 /// Returns the id of a history that records `step`, and the size of the values that the step copies.
