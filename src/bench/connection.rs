@@ -1,7 +1,7 @@
 //! A simulated client that sends one request at a time.
 
 use super::protocol::socket::Socket;
-use super::protocol::{Request, RequestError, Response};
+use super::protocol::{Outcome, Request, RequestError, Response};
 use super::run::StageState;
 use super::scheduler::{Scheduler, Ticket, Waited};
 use super::workload::keys::{Distribution, Keys};
@@ -35,14 +35,25 @@ impl Connection {
                 state.stats.borrow_mut().late(ticket.due.elapsed());
             }
             let operation = state.stage.mix.draw(&mut self.random);
-            let key = self.choose(state, operation, ticket);
-            let outcome = self.perform(state, operation, key).await.map(|response| response.outcome);
+            let keys =
+                if operation.is_batched() && state.stage.role != StageRole::Prepare { state.load.batch } else { 1 };
+            let response = if keys > 1 {
+                self.batch(state, operation).await
+            } else {
+                let key = self.choose(state, operation, ticket);
+                self.perform(state, operation, key).await
+            };
+            let outcome = response.map(|response| response.outcome);
             let failed = outcome.is_err();
             let latency = ticket.due.elapsed();
             if let Some(due) = scheduler.unix_time_of(ticket) {
                 state.stats.borrow_mut().record_in_timeline(due, latency, &outcome);
             }
+            // Rates and CPU time are per key. A miss or a failure counts once for a batch.
             state.stats.borrow_mut().record(operation, latency, outcome);
+            for _ in (1..keys).filter(|_| !failed) {
+                state.stats.borrow_mut().record(operation, latency, Ok(Outcome::Done));
+            }
             if failed && self.sockets.iter().all(Option::is_none) {
                 tokio::time::sleep(RECONNECT_PAUSE).await;
             }
@@ -84,6 +95,18 @@ impl Connection {
             Operation::Transaction => return self.transaction(state).await,
         };
         self.send(state, request).await
+    }
+
+    async fn batch(&mut self, state: &StageState, operation: Operation) -> Result<Response, RequestError> {
+        let keys = (0..state.load.batch).map(|_| state.load.key(state.keys.borrow().draw(&mut self.random)));
+        let keys = Vec::from_iter(keys);
+        let requests = keys.iter().map(|key| match operation {
+            Operation::Read => Request::Get { key },
+            Operation::Delete => Request::Delete { key },
+            _ => Request::Put { key, value: state.values.draw(&mut self.random), version: None },
+        });
+        let requests = Vec::from_iter(requests);
+        self.send(state, Request::Batch(&requests)).await
     }
 
     async fn scan(&mut self, state: &StageState, start: &str, number: u64) -> Result<Response, RequestError> {

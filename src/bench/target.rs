@@ -70,8 +70,13 @@ impl Target {
                 Operation::Increment,
                 Operation::Create,
             ],
-            Protocol::Redis => &[Operation::Scan, Operation::Transaction, Operation::Increment, Operation::Create],
+            Protocol::Redis | Protocol::Valkey => {
+                &[Operation::Scan, Operation::Transaction, Operation::Increment, Operation::Create]
+            }
         };
+        if plan.load.batch > 1 && (target.uses(Protocol::Etcd) || target.uses(Protocol::EtcdJson)) {
+            return Err(BenchError::Unsupported("batch"));
+        }
         match unsupported.iter().find(|operation| plan.stages.iter().any(|stage| stage.mix.has(**operation))) {
             Some(operation) => Err(BenchError::Unsupported(operation.name())),
             None => Ok(target),
@@ -91,6 +96,7 @@ impl Target {
         }
         for Node { endpoint, .. } in &mut self.nodes {
             endpoint.query.clone_from(&plan.load.query);
+            endpoint.is_idempotent = plan.load.is_idempotent;
             if let Some(id) = client.cluster_id() {
                 endpoint.headers.extend(format!("Dunlin-Cluster: {id}\r\n").bytes());
             }
@@ -122,8 +128,8 @@ impl Target {
     /// Returns the addresses of the nodes whose resource usage should be measured. This includes nodes that receive no
     /// client requests, because they still work as replicas.
     pub(super) fn addresses(&self) -> Vec<SocketAddr> {
-        // Dynomite is a proxy, so the usage of its processes would omit that of the Redis servers.
-        if self.uses(Protocol::Redis) {
+        // The usage would omit that of the Redis servers behind Dynomite, or of Valkey's replicas.
+        if self.uses(Protocol::Redis) || self.uses(Protocol::Valkey) {
             return Vec::new();
         }
         let named: Vec<SocketAddr> = self.nodes.iter().flat_map(|node| node.addresses.iter().copied()).collect();
@@ -155,12 +161,18 @@ impl Node {
             "etcd" => (Protocol::Etcd, "http", 2379),
             "etcd-json" => (Protocol::EtcdJson, "http", 2379),
             "redis" => (Protocol::Redis, "http", 6379),
+            "valkey" => (Protocol::Valkey, "http", 6379),
             _ => return Err(invalid()),
         };
         let has_port = url.parse::<Uri>().map_err(|_| invalid())?.port().is_some();
         let named = if has_port { host.to_owned() } else { format!("{host}:{port}") };
         let addresses = named.to_socket_addrs().map_err(|error| BenchError::Resolve(url.to_owned(), error))?.collect();
-        let endpoint = Endpoint { protocol, headers: format!("Host: {host}\r\n").into_bytes(), query: String::new() };
+        let endpoint = Endpoint {
+            protocol,
+            headers: format!("Host: {host}\r\n").into_bytes(),
+            query: String::new(),
+            is_idempotent: false,
+        };
         Ok(Node { url: format!("{transport}://{named}").parse().map_err(|_| invalid())?, addresses, endpoint })
     }
 }

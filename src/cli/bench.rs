@@ -8,7 +8,7 @@ use crate::process::shutdown::Signals;
 use crate::process::stdout::print;
 use crate::remote::login::LoginArgs;
 use anyhow::{Result, anyhow};
-use dunlin_api::{Consistency, NamespaceRequest, ValueType};
+use dunlin_api::{Consistency, MAX_BATCH_OPERATIONS, NamespaceRequest, ValueType};
 use dunlin_bench::report::{Report, compare, html};
 use dunlin_bench::workload::keys::Distribution;
 use dunlin_bench::workload::operation::{Mix, Operation};
@@ -49,7 +49,7 @@ pub(super) struct Bench {
     #[arg(long, value_name = "NODES", num_args = 0..=1, default_missing_value = "3", conflicts_with = "url",
           value_parser = clap::value_parser!(u64).range(1..=32))]
     local: Option<u64>,
-    /// Compare with a second cluster in alternating turns; its scheme is http or https (Dunlin), etcd, etcd-json or redis
+    /// Compare with a second cluster in alternating turns; its scheme is http or https (Dunlin), etcd, etcd-json, redis or valkey
     #[arg(long, value_delimiter = ',', conflicts_with = "knee", value_name = "URL,...")]
     peer: Vec<String>,
     /// Run each stage this many times, and print the median
@@ -91,6 +91,13 @@ pub(super) struct Bench {
     /// Measure peak throughput, then latency at 25% to 90% of the peak
     #[arg(long, conflicts_with = "rate")]
     knee: bool,
+    /// Send this many reads, updates or deletes in each batch or pipeline; rates are then per key
+    #[arg(long, default_value_t = 1, conflicts_with_all = ["rate", "knee"], value_name = "KEYS",
+          value_parser = clap::value_parser!(u16).range(1..=MAX_BATCH_OPERATIONS as i64))]
+    batch: u16,
+    /// Give each write an idempotency key, as the clients do for strong keys
+    #[arg(long)]
+    idempotent: bool,
     /// Number of keys per scan
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
     scan_length: u32,
@@ -218,6 +225,8 @@ impl Bench {
             keys: self.keys,
             sizes: self.value_size,
             scan_length: self.scan_length,
+            batch: self.batch.into(),
+            is_idempotent: self.idempotent,
             query: self.query(),
             timeout: Duration::from_secs_f64(self.timeout),
             seed: self.seed,

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Start three local nodes of etcd or Dynomite, and run a command with `--peer URL,...` appended.
+"""Start three local nodes of etcd, Dynomite or Valkey, and run a command with `--peer URL,...` appended.
 
     peers.py etcd dunlin bench --local --strong
 
 The nodes stop when the command exits. Without a command, the script prints the URLs and waits for Ctrl-C.
-Needs Linux, and on the PATH either etcd, or dynomite, redis-server and redis-cli.
+Needs Linux, and on the PATH etcd, or dynomite, redis-server and redis-cli, or valkey-server and valkey-cli.
 """
 
 import argparse
@@ -71,6 +71,24 @@ def dynomite(start, directory):
     return [f"redis://{client}" for client in clients], lambda: all(map(replicates, clients))
 
 
+def valkey(start, directory):
+    """Start a primary with two replicas, which all sync every write. Only the primary gets requests."""
+    ((primary, *replicas),) = free_addresses(1, NODES)
+    for number, address in enumerate([primary, *replicas]):
+        (data := directory / f"valkey{number}").mkdir()
+        host, port = address.split(":")
+        options = ["--save", "", "--appendonly", "yes", "--appendfsync", "always", "--protected-mode", "no"]
+        role = ["--replicaof", *primary.split(":")] if number else []
+        start("valkey-server", "--bind", host, "--port", port, "--dir", data, *options, *role)
+
+    def replicates():
+        command = ["valkey-cli", "-u", f"redis://{primary}"]
+        output = subprocess.run(command, input="set ready 1\nwaitaof 1 2 1000\n", capture_output=True, text=True).stdout
+        return output.split() == ["OK", "1", "2"]
+
+    return [f"valkey://{primary}"], replicates
+
+
 def free_addresses(count, nodes):
     """Return `count` lists with one free address for each node."""
     # Dynomite identifies its peers by IP address.
@@ -81,7 +99,7 @@ def free_addresses(count, nodes):
 
 
 def main():
-    systems = {"etcd": etcd, "etcd-json": partial(etcd, scheme="etcd-json"), "dynomite": dynomite}
+    systems = {"etcd": etcd, "etcd-json": partial(etcd, scheme="etcd-json"), "dynomite": dynomite, "valkey": valkey}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("system", choices=systems)
     parser.add_argument("command", nargs=argparse.REMAINDER)

@@ -6,6 +6,7 @@ use super::{Endpoint, Outcome, Request, Response, Version, http};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use dunlin_api::TxnResults;
+use dunlin_api::header::AUTOMATIC_KEY_PREFIX;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::io::{self, Write};
@@ -14,6 +15,17 @@ use std::io::{self, Write};
 #[derive(Deserialize)]
 struct Page {
     items: Vec<IgnoredAny>,
+}
+
+/// The results of a batch, without their values.
+#[derive(Deserialize)]
+struct Statuses {
+    results: Vec<Status>,
+}
+
+#[derive(Deserialize)]
+struct Status {
+    status: u16,
 }
 
 pub(super) async fn send(
@@ -35,6 +47,7 @@ pub(super) async fn send(
             Ok(_) => return Err(RequestError::TooFewKeys),
             Err(_) => return Err(RequestError::InvalidResponse),
         },
+        (Request::Batch(requests), 200) => batch_outcome(requests, &body)?,
         (_, 200 | 201 | 204) => Outcome::Done,
         (Request::Get { .. }, 404) if head.context.is_some() => Outcome::Miss,
         (Request::Get { .. }, 409) => Outcome::Siblings,
@@ -43,7 +56,22 @@ pub(super) async fn send(
     Ok(Response { outcome, version: head.context })
 }
 
-fn encode(out: &mut Vec<u8>, Endpoint { headers, query, .. }: &Endpoint, request: Request<'_>) -> io::Result<()> {
+fn batch_outcome(requests: &[Request<'_>], body: &[u8]) -> Result<Outcome, RequestError> {
+    let parsed = serde_json::from_slice(body).ok().filter(|Statuses { results }| results.len() == requests.len());
+    let mut outcome = Outcome::Done;
+    for (request, Status { status }) in requests.iter().zip(parsed.ok_or(RequestError::InvalidResponse)?.results) {
+        match (request, status) {
+            (_, 200 | 201 | 204) => {}
+            (Request::Get { .. }, 404) => outcome = Outcome::Miss,
+            (Request::Get { .. }, 409) => outcome = Outcome::Siblings,
+            _ => return Err(RequestError::Status(status)),
+        }
+    }
+    Ok(outcome)
+}
+
+fn encode(out: &mut Vec<u8>, endpoint: &Endpoint, request: Request<'_>) -> io::Result<()> {
+    let Endpoint { headers, query, is_idempotent, .. } = endpoint;
     match request {
         Request::Get { key } => write!(out, "GET /kv/{key}{query}")?,
         Request::Put { key, .. } | Request::Create { key, .. } => write!(out, "PUT /kv/{key}{query}")?,
@@ -53,6 +81,7 @@ fn encode(out: &mut Vec<u8>, Endpoint { headers, query, .. }: &Endpoint, request
         }
         Request::Increment { .. } => write!(out, "POST /txn{query}")?,
         Request::Transaction { .. } => write!(out, "POST /txn")?,
+        Request::Batch(_) => write!(out, "POST /batch{query}")?,
     }
     out.extend(b" HTTP/1.1\r\n");
     out.extend(headers);
@@ -62,7 +91,11 @@ fn encode(out: &mut Vec<u8>, Endpoint { headers, query, .. }: &Endpoint, request
     if let Request::Create { .. } = request {
         out.extend(b"If-None-Match: *\r\n");
     }
+    if *is_idempotent && !request.is_read() {
+        write!(out, "Idempotency-Key: {AUTOMATIC_KEY_PREFIX}{:032x}\r\n", rand::random::<u128>())?;
+    }
     let body = match request {
+        Request::Batch(requests) => &batch(requests)?,
         Request::Put { value, .. } | Request::Create { value, .. } => value,
         Request::Transaction { compares, reads, writes } => &transaction(compares, reads, writes),
         Request::Increment { key } => &format!(r#"{{"then":[{{"op":"increment","key":"{key}"}}]}}"#).into_bytes(),
@@ -70,6 +103,23 @@ fn encode(out: &mut Vec<u8>, Endpoint { headers, query, .. }: &Endpoint, request
     };
     write!(out, "Content-Length: {}\r\n\r\n", body.len())?;
     out.write_all(body)
+}
+
+fn batch(requests: &[Request<'_>]) -> io::Result<Vec<u8>> {
+    let mut body = br#"{"ops":["#.to_vec();
+    for request in requests {
+        match request {
+            Request::Get { key } => write!(body, r#"{{"op":"get","key":"{key}"}},"#)?,
+            Request::Delete { key } => write!(body, r#"{{"op":"delete","key":"{key}"}},"#)?,
+            Request::Put { key, value, .. } => {
+                write!(body, r#"{{"op":"put","key":"{key}","value_b64":"{}"}},"#, STANDARD.encode(value))?
+            }
+            _ => return Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+    body.pop_if(|last| *last == b',');
+    body.extend(b"]}");
+    Ok(body)
 }
 
 fn transaction(compares: &[String], reads: &[String], writes: &[(String, &[u8])]) -> Vec<u8> {

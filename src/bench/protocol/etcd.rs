@@ -47,7 +47,7 @@ pub(super) async fn send(socket: &mut Socket, request: Request<'_>) -> Result<Re
 fn encode(request: Request<'_>) -> Option<(&'static str, Vec<u8>)> {
     let put = |key: &str, value: &[u8]| [bytes(1, key), bytes(2, value)].concat();
     Some(match request {
-        Request::Increment { .. } | Request::Create { .. } => return None,
+        Request::Increment { .. } | Request::Create { .. } | Request::Batch(_) => return None,
         Request::Get { key } => ("Range", bytes(1, key)),
         Request::Put { key, value, version: None } => ("Put", put(key, value)),
         Request::Put { key, value, version: Some(Version(revision)) } => {

@@ -21,6 +21,8 @@ pub(super) enum Protocol {
     Etcd,
     EtcdJson,
     Redis,
+    /// Like `Redis`, but a write waits until the primary and one replica have synced it.
+    Valkey,
 }
 
 /// A request in any protocol. Keys must need no escaping in URLs or JSON.
@@ -62,6 +64,8 @@ pub(super) enum Request<'a> {
         reads: &'a [String],
         writes: &'a [(String, &'a [u8])],
     },
+    /// Gets, puts or deletes in one batch or pipeline. Fails if any of them does.
+    Batch(&'a [Request<'a>]),
 }
 
 /// The parts of a successful response that the benchmark uses.
@@ -94,6 +98,18 @@ pub(super) struct Endpoint {
     pub(super) headers: Vec<u8>,
     /// Query string for Dunlin's single-key requests.
     pub(super) query: String,
+    /// Whether writes to Dunlin have an idempotency key.
+    pub(super) is_idempotent: bool,
+}
+
+impl Request<'_> {
+    fn is_read(&self) -> bool {
+        match self {
+            Request::Get { .. } | Request::Scan { .. } => true,
+            Request::Batch(requests) => requests.iter().all(Request::is_read),
+            _ => false,
+        }
+    }
 }
 
 impl Endpoint {
@@ -103,7 +119,7 @@ impl Endpoint {
             Protocol::Dunlin => dunlin::send(socket, self, request).await,
             Protocol::Etcd => etcd::send(socket, request).await,
             Protocol::EtcdJson => etcd_json::send(socket, self, request).await,
-            Protocol::Redis => redis::send(socket, request).await,
+            Protocol::Redis | Protocol::Valkey => redis::send(socket, self.protocol, request).await,
         }
     }
 }

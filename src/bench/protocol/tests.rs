@@ -17,7 +17,7 @@ async fn exchange(protocol: Protocol, requests: &[Request<'_>], responses: &[&[u
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut socket = connect(listener.local_addr().unwrap()).await.unwrap();
     let (mut server, _) = listener.accept().await.unwrap();
-    let endpoint = Endpoint { protocol, headers: Vec::new(), query: String::new() };
+    let endpoint = Endpoint { protocol, headers: Vec::new(), query: String::new(), is_idempotent: false };
     let (mut outcomes, mut received, mut version) = (Vec::new(), Vec::new(), None);
     for (number, (mut request, response)) in (1..).zip(requests.iter().copied().zip(responses)) {
         if let Request::Put { key, value, .. } = request {
@@ -68,6 +68,31 @@ async fn redis_values_misses_and_errors_are_distinguished() {
     let (outcomes, sent) = exchange(Protocol::Redis, &[GET; 3], &[b"$2\r\n\r\n\r\n", b"$-1\r\n", b"-ERR\r\n"]).await;
     assert_eq!(outcomes, ["Done", "Miss", "error response"]);
     assert_eq!(sent, b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n".repeat(3));
+}
+
+#[tokio::test]
+async fn pipeline_to_valkey_waits_for_a_replica_and_fails_with_any_command() {
+    let batch = Request::Batch(&[Request::Delete { key: "a" }, Request::Delete { key: "b" }]);
+    let responses: [&[u8]; 2] =
+        [b"-ERR\r\n:1\r\n*2\r\n:1\r\n:0\r\n*2\r\n:1\r\n:1\r\n", b":1\r\n:0\r\n*2\r\n:1\r\n:2\r\n"];
+    let (outcomes, sent) = exchange(Protocol::Valkey, &[batch; 2], &responses).await;
+    assert_eq!(outcomes, ["error response", "Done"]);
+    let deletes = "*2\r\n$3\r\nDEL\r\n$1\r\na\r\n*2\r\n$3\r\nDEL\r\n$1\r\nb\r\n";
+    let wait = "*4\r\n$7\r\nWAITAOF\r\n$1\r\n1\r\n$1\r\n1\r\n$1\r\n5\r\n";
+    assert_eq!(String::from_utf8_lossy(&sent), [deletes, wait, wait, deletes, wait].concat());
+}
+
+#[tokio::test]
+async fn batch_fails_with_any_operation() {
+    let response = |second: u16| {
+        let body = format!(r#"{{"results":[{{"status":200}},{{"status":{second}}}]}}"#);
+        format!("HTTP/1.1 200 OK\r\nDunlin-Node: a\r\nContent-Length: {}\r\n\r\n{body}", body.len()).into_bytes()
+    };
+    let batches = [Request::Batch(&[GET; 2]), Request::Batch(&[GET; 2]), Request::Batch(&[GET])];
+    let (outcomes, sent) =
+        exchange(Protocol::Dunlin, &batches, &[&response(404), &response(503), &response(200)]).await;
+    assert_eq!(outcomes, ["Miss", "503", "invalid response"]);
+    assert!(sent.ends_with(br#"{"ops":[{"op":"get","key":"k"}]}"#));
 }
 
 #[tokio::test]

@@ -39,6 +39,10 @@ pub struct Load {
     pub sizes: Sizes,
     /// Maximum number of keys per scan.
     pub scan_length: u32,
+    /// Number of reads, updates or deletes in each request.
+    pub batch: usize,
+    /// Whether each write to Dunlin has an idempotency key, as those of the clients do.
+    pub is_idempotent: bool,
     /// Query string for every single-key request, such as `?r=1&w=2`. May be empty.
     pub query: String,
     /// Client-side timeout for each request.
@@ -149,6 +153,8 @@ pub enum Workload {
     Put,
     /// 100% reads, uniform keys
     Get,
+    /// 50% updates, 50% deletes, uniform keys
+    PutDelete,
     /// YCSB A: 50% reads, 50% updates
     A,
     /// YCSB B: 95% reads, 5% updates
@@ -241,6 +247,7 @@ impl Workload {
         match self {
             Workload::Put => (Mix::only(Operation::Update), Distribution::Uniform),
             Workload::Get => (Mix::only(Operation::Read), Distribution::Uniform),
+            Workload::PutDelete => (mix("update=50,delete=50"), Distribution::Uniform),
             Workload::A => (mix("read=50,update=50"), Distribution::Zipf),
             Workload::B => (mix("read=95,update=5"), Distribution::Zipf),
             Workload::C => (Mix::only(Operation::Read), Distribution::Zipf),
@@ -275,6 +282,7 @@ impl Workload {
         match self {
             Workload::Put => "put",
             Workload::Get => "get",
+            Workload::PutDelete => "put-delete",
             Workload::A => "a",
             Workload::B => "b",
             Workload::C => "c",
@@ -312,6 +320,7 @@ mod tests {
         let expected = [
             "put update=1 uniform",
             "get read=1 uniform",
+            "put-delete update=50,delete=50 uniform",
             "a read=50,update=50 zipf",
             "b read=95,update=5 zipf",
             "c read=1 zipf",

@@ -45,6 +45,11 @@ pub(crate) const OPERATIONS: [Operation; 9] = [
 ];
 
 impl Operation {
+    /// Returns whether `--batch` applies to the operation.
+    pub(crate) fn is_batched(self) -> bool {
+        matches!(self, Operation::Read | Operation::Update | Operation::Delete)
+    }
+
     /// Returns the name used on the command line and in reports.
     pub(crate) fn name(self) -> &'static str {
         match self {

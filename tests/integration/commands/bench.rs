@@ -142,5 +142,8 @@ fn open_loop_sends_every_scheduled_request() {
 fn invalid_workload_error_lists_the_options() {
     let output = bench(&["--workload", "z"]);
     assert_eq!(output.status.code(), Some(2));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("possible values: put, get, a, b"), "{output:?}");
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("possible values: put, get, put-delete, a, b"),
+        "{output:?}"
+    );
 }
