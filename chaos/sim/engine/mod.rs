@@ -5,6 +5,7 @@ mod counters;
 mod event;
 mod mailbox;
 mod packet;
+mod polling;
 mod queue;
 mod trace;
 
@@ -13,5 +14,6 @@ pub use counters::Counters;
 pub(crate) use event::{Event, Gossip, Job, ProcessEvent, StoreResponses};
 pub(crate) use mailbox::Mailbox;
 pub(crate) use packet::{Packet, fingerprint};
+pub(crate) use polling::poll_until_idle;
 pub(crate) use trace::NO_NODE;
 pub use trace::Verbosity;

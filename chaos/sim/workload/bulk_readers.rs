@@ -7,7 +7,7 @@ use super::quorums::{draw_options, size, zone_of};
 use super::strong_keys::{STRONG_PREFIX, value_in};
 use crate::checkers::{ObservedTransaction, check_available, is_in_range};
 use crate::config::{EVENTUAL_GROUP, RunConfig, STRONG_GROUP, strong_key};
-use crate::engine::{Context, Event, Phase};
+use crate::engine::{Context, Event, Phase, poll_until_idle};
 use crate::node::{Nodes, SimNode};
 use bytes::Bytes;
 use dunlin_core::control::{ApplyError, ControlInput};
@@ -230,7 +230,7 @@ impl BulkReaders {
                 Some(Err(_)) => cx.count("listing: failed"),
             }
         }
-        self.scripts.retain_mut(|script| script.now_or_never().is_none());
+        self.scripts.retain_mut(|script| poll_until_idle(script.as_mut()).is_pending());
         observations.extend(self.cluster.take_pages());
         cx.counters().merge(&self.cluster.take_counters());
         observations

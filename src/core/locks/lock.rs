@@ -2,6 +2,7 @@
 
 use super::keys::{LockError, LockKeys};
 use super::lease::{Found, Grant, Lease};
+use super::shared_queue::SharedQueues;
 use super::waiter::Waiter;
 use crate::client::NodeClient;
 use crate::replication::{Failure, TransactionError};
@@ -31,10 +32,10 @@ pub enum AfterWait {
 }
 
 impl<K: LockKeys> Lock<K> {
-    /// Begins a request for the lock `key`. Both keys must be strong.
-    pub fn new(keys: K, key: Key, queue_key: Key, holder: Bytes) -> Lock<K> {
+    /// Begins a request for the lock `key`. Both keys must be strong. `queues` are those of the node.
+    pub fn new(keys: K, key: Key, queue_key: Key, holder: Bytes, queues: &SharedQueues) -> Lock<K> {
         let started = keys.node().now().time;
-        let waiter = Waiter::new(keys.clone(), key.clone(), queue_key, &holder);
+        let waiter = Waiter::new(keys.clone(), key.clone(), queues.open(queue_key), &holder);
         Lock { lease: Lease { keys, key, holder, started }, waiter }
     }
 

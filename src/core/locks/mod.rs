@@ -4,8 +4,10 @@ mod keys;
 mod lease;
 mod lock;
 mod queue;
+mod shared_queue;
 mod waiter;
 
 pub use keys::{LockError, LockKeys, Stored, Write};
 pub use lease::Grant;
 pub use lock::{AfterWait, Lock};
+pub use shared_queue::SharedQueues;

@@ -1,15 +1,13 @@
 //! Waits for a lock in the order of arrival.
 
-use super::keys::{LockKeys, Stored, Write, await_revision};
+use super::keys::{LockKeys, await_revision};
 use super::queue::{Queue, RENEWING_WAITERS, Ticket};
+use super::shared_queue::{Change, QUEUE_TTL_MS, SharedQueue, Snapshot};
 use crate::client::NodeClient;
-use crate::replication::Comparison;
 use dunlin_model::base::{Key, Time};
+use std::sync::Arc;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
-
-/// The TTL of the queue key.
-const QUEUE_TTL_MS: u64 = 5_000;
 
 /// A waiter renews its entry at this age, and the first waiter at half of it. No long poll is longer.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(1500);
@@ -17,8 +15,9 @@ const RENEWAL_INTERVAL: Duration = Duration::from_millis(1500);
 /// The shortest time until the next renewal, in case the clocks of the nodes differ.
 const MIN_RENEWAL_DELAY: Duration = Duration::from_millis(200);
 
-/// How long an operation on the queue is retried, before the waiter tries the lock out of order.
-const QUEUE_RETRY_TIME: Duration = Duration::from_secs(1);
+/// A waiter behind the [`RENEWING_WAITERS`] does not poll, but sleeps this long for each earlier waiter. A change of holder
+/// takes three rounds of consensus, so it is rarely faster.
+const SLEEP_PER_POSITION: Duration = Duration::from_millis(3);
 
 /// Before a long poll, a waiter pauses for the time of this many reads for each waiter between it and the first. A change
 /// of holder takes longer than that, and so wakes only a few of many waiters.
@@ -36,10 +35,10 @@ const MAX_LEAVE_ATTEMPTS: usize = 16;
 pub(super) struct Waiter<K> {
     keys: K,
     lock_key: Key,
-    queue_key: Key,
+    shared: Arc<SharedQueue>,
     /// Derived from the holder, so that its next request finds the entry.
     id: u32,
-    queue: Queue,
+    queue: Arc<Queue>,
     /// The revision of the lock at the end of the last long poll.
     lock_revision: Option<u64>,
     ticket: Option<Ticket>,
@@ -48,13 +47,13 @@ pub(super) struct Waiter<K> {
 }
 
 impl<K: LockKeys> Waiter<K> {
-    pub(super) fn new(keys: K, lock_key: Key, queue_key: Key, holder: &[u8]) -> Self {
+    pub(super) fn new(keys: K, lock_key: Key, shared: Arc<SharedQueue>, holder: &[u8]) -> Self {
         Waiter {
             keys,
             lock_key,
-            queue_key,
+            shared,
             id: (xxh3_64(holder) as u32).max(1),
-            queue: Queue::default(),
+            queue: Arc::default(),
             lock_revision: None,
             ticket: None,
             read_time: Duration::ZERO,
@@ -63,7 +62,7 @@ impl<K: LockKeys> Waiter<K> {
 
     /// Returns whether the queue is known to exist.
     pub(super) async fn has_queue(&mut self) -> bool {
-        self.read().await.is_ok() && self.queue.revision() != 0
+        self.read(Duration::ZERO).await.is_ok() && self.queue.revision() != 0
     }
 
     /// Returns whether the last read has found data in place of the queue.
@@ -95,8 +94,7 @@ impl<K: LockKeys> Waiter<K> {
     pub(super) async fn leave(&mut self) {
         let Some(ticket) = self.ticket else { return };
         for _ in 0..MAX_LEAVE_ATTEMPTS {
-            self.queue.remove(ticket);
-            if !matches!(self.write(ticket).await, Ok(false)) {
+            if !matches!(self.write(Change::Remove(ticket)).await, Ok(false)) {
                 return;
             }
         }
@@ -104,8 +102,9 @@ impl<K: LockKeys> Waiter<K> {
 
     /// Waits until no earlier waiter is left, and returns when the entry must be renewed. Returns `None` at the `deadline`.
     async fn await_front(&mut self, deadline: Time) -> Result<Option<Time>, K::Error> {
+        let mut max_age = Duration::ZERO;
         loop {
-            let Some(ticket) = self.refresh(deadline).await? else { return Ok(None) };
+            let Some(ticket) = self.refresh(std::mem::take(&mut max_age), deadline).await? else { return Ok(None) };
             let renew_at = self.now() + self.renewal_delay(ticket).max(MIN_RENEWAL_DELAY);
             let earlier = self.queue.before(ticket).len() as u32;
             if earlier == 0 {
@@ -114,8 +113,13 @@ impl<K: LockKeys> Waiter<K> {
             let until = renew_at.min(deadline);
             // Every renewal changes the queue key, so only the next waiter polls it.
             if earlier == 1 {
-                await_revision(&self.keys, &self.queue_key, until, |revision| revision != self.queue.revision())
+                await_revision(&self.keys, &self.shared.key, until, |revision| revision != self.queue.revision())
                     .await?;
+            } else if earlier as usize >= RENEWING_WAITERS {
+                let _counted = self.keys.begin_wait();
+                let pause = (SLEEP_PER_POSITION * earlier).min(until.since(self.now()));
+                self.keys.node().sleep(pause).await;
+                max_age = pause / 2;
             } else {
                 let pause = self.read_time * READS_PER_POSITION * (earlier - 1);
                 self.keys.node().sleep_until(until.min(self.now() + pause)).await;
@@ -130,16 +134,15 @@ impl<K: LockKeys> Waiter<K> {
     }
 
     /// Reads the queue, and adds or renews the entry if necessary. Returns `None` if others prevent that until the `deadline`.
-    async fn refresh(&mut self, deadline: Time) -> Result<Option<Ticket>, K::Error> {
+    async fn refresh(&mut self, max_age: Duration, deadline: Time) -> Result<Option<Ticket>, K::Error> {
         let mut backoff = MIN_BACKOFF;
+        self.read(max_age).await?;
         loop {
-            self.read().await?;
             let ticket = *self.ticket.get_or_insert_with(|| self.queue.new_ticket(self.id));
             if !self.queue.lacks(ticket) && !self.renewal_delay(ticket).is_zero() {
                 return Ok(Some(ticket));
             }
-            self.queue.renew(ticket);
-            if self.write(ticket).await? {
+            if self.write(Change::Renew(ticket)).await? {
                 return Ok(Some(ticket));
             }
             if self.now() >= deadline {
@@ -148,6 +151,7 @@ impl<K: LockKeys> Waiter<K> {
             let node = self.keys.node();
             node.sleep(node.random_duration(backoff)).await;
             backoff = (2 * backoff).min(MAX_BACKOFF);
+            self.read(Duration::ZERO).await?;
         }
     }
 
@@ -166,50 +170,22 @@ impl<K: LockKeys> Waiter<K> {
         self.keys.node().now().time
     }
 
-    async fn read(&mut self) -> Result<(), K::Error> {
-        let started = self.now();
-        let stored = with_retries(&self.keys, || self.keys.read(&self.queue_key)).await?;
-        self.read_time = self.now().since(started);
-        self.update(stored.as_ref());
+    /// Reads the queue, unless another waiter has begun to do so within `max_age`.
+    async fn read(&mut self, max_age: Duration) -> Result<(), K::Error> {
+        self.shared.read(&self.keys, self.now() - max_age).await?;
+        self.update();
         Ok(())
     }
 
-    /// Stores the queue unless another waiter has changed it, and reads it back. Returns whether it was stored.
-    async fn write(&mut self, ticket: Ticket) -> Result<bool, K::Error> {
-        // Until its request ends, the waiter tries the lock out of order.
-        if self.queue.has_data {
-            return Ok(true);
-        }
-        let operation = match self.queue.encode(ticket) {
-            Some(value) => Write::Put(value.into(), QUEUE_TTL_MS),
-            None => Write::Delete,
-        };
-        let revision = self.queue.revision();
-        let (is_stored, stored) = with_retries(&self.keys, || {
-            self.keys.write_if(&self.queue_key, Comparison::Revision(revision), operation.clone())
-        })
-        .await?;
-        self.update(stored.as_ref());
+    /// Stores `change` unless the queue has changed, and reads it back. Returns whether it was stored.
+    async fn write(&mut self, change: Change) -> Result<bool, K::Error> {
+        let is_stored = self.shared.write(&self.keys, change).await?;
+        self.update();
         Ok(is_stored)
     }
 
-    fn update(&mut self, stored: Option<&Stored>) {
-        self.queue.update(stored);
+    fn update(&mut self) {
+        Snapshot { queue: self.queue, read_time: self.read_time, .. } = self.shared.latest();
         self.ticket = self.queue.ticket_of(self.id).or(self.ticket);
-    }
-}
-
-async fn with_retries<K: LockKeys, T, F: Future<Output = Result<T, K::Error>>>(
-    keys: &K,
-    operation: impl Fn() -> F,
-) -> Result<T, K::Error> {
-    let node = keys.node();
-    let deadline = node.now().time + QUEUE_RETRY_TIME;
-    loop {
-        match operation().await {
-            Err(error) if K::failure_of(&error).is_some() && node.now().time < deadline => {}
-            result => return result,
-        }
-        node.sleep(QUEUE_RETRY_TIME / 10).await;
     }
 }

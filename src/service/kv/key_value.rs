@@ -17,6 +17,7 @@ use crate::usage::{Quotas, UsageScope};
 use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
 use dunlin_core::listing::{ListingMode, Pager};
+use dunlin_core::locks::SharedQueues;
 use dunlin_core::replication::{IdempotencyKey, NewContent, Options, Quorum};
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
@@ -43,6 +44,7 @@ pub struct KeyValueService {
     quotas: Arc<Quotas>,
     listing_permits: ListingPermits,
     batch_permits: FairSemaphore,
+    lock_queues: SharedQueues,
     /// Notified before an interactive transaction begins.
     transaction_begins: Notify,
     uuids: UuidGenerator,
@@ -58,6 +60,7 @@ impl KeyValueService {
             transaction_begins: Notify::new(),
             uuids: UuidGenerator::default(),
             batch_permits: FairSemaphore::new(MAX_BATCH_OPERATIONS_IN_PROGRESS),
+            lock_queues: SharedQueues::default(),
             config,
         }
     }
@@ -80,6 +83,10 @@ impl KeyValueService {
 
     pub(super) fn batch_permits(&self) -> &FairSemaphore {
         &self.batch_permits
+    }
+
+    pub(crate) fn lock_queues(&self) -> &SharedQueues {
+        &self.lock_queues
     }
 
     pub(super) fn transaction_begins(&self) -> &Notify {

@@ -49,7 +49,13 @@ impl<'a> CallerKeys<'a> {
             Key::new(queue_key(key.as_bytes())).map_err(|_| ServiceError::UnexpectedOutcome { in_doubt: false })?;
         caller.authorize_key(Role::Write, &queue)?;
         let options = RequestOptions { purpose: Purpose::Lock, ..options };
-        Ok(Lock::new(CallerKeys { service, caller, options, queue: queue.clone(), trace }, key, queue, holder))
+        Ok(Lock::new(
+            CallerKeys { service, caller, options, queue: queue.clone(), trace },
+            key,
+            queue,
+            holder,
+            service.lock_queues(),
+        ))
     }
 
     fn get(&self, key: &Key) -> GetRequest {

@@ -6,6 +6,7 @@ use crate::support::process::wait_for;
 use crate::support::requests::{expect, with_header};
 use dunlin_client::Response;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 fn call(node: &Node, action: &str, holder: &str, mut body: Value) -> Response {
     body["key"] = json!("lock");
@@ -30,6 +31,7 @@ fn lock_has_one_holder_and_serves_waiters_in_order_at_any_node() {
     let (_cluster, nodes) = start(&["--consistency", "strong"]);
     check_one_holder(&nodes);
     check_order(&nodes);
+    check_crowd(&nodes);
     check_holder_that_writes_the_key(&nodes[0]);
     check_lock_is_not_data(&nodes[0]);
     check_data_at_the_key_of_the_queue(&nodes[0]);
@@ -102,6 +104,28 @@ fn check_order(nodes: &[Node; 3]) {
         threads.into_iter().map(|thread| thread.join().unwrap()).collect()
     });
     assert!(revisions.is_sorted_by(|earlier, later| earlier < later), "{revisions:?}");
+    assert!(listed_keys(nodes[0].send(list("lock"))).is_empty());
+}
+
+/// The waiters arrive together, and most are too far behind to poll.
+fn check_crowd(nodes: &[Node; 3]) {
+    const WAITERS: usize = 48;
+    let join = |number: usize| {
+        let (node, holder) = (&nodes[number % 3], format!("waiter-{number}"));
+        let body = json!({"ttl": "1h", "wait": "5s", "keep_place": true});
+        let responses = std::iter::repeat_with(|| call(node, "acquire", &holder, body.clone()));
+        let granted = revision(responses.take(20).find(|response| response.status != 409).unwrap());
+        assert!(release(node, &holder));
+        granted
+    };
+    revision(call(&nodes[0], "acquire", "first", json!({"ttl": "1h"})));
+    let revisions: BTreeSet<u64> = std::thread::scope(|scope| {
+        let threads = Vec::from_iter((0..WAITERS).map(|number| scope.spawn(move || join(number))));
+        wait_for("all waiters to join", || (waiters(&nodes[0]) == WAITERS).then_some(()));
+        assert!(release(&nodes[0], "first"));
+        threads.into_iter().map(|thread| thread.join().unwrap()).collect()
+    });
+    assert_eq!(revisions.len(), WAITERS);
     assert!(listed_keys(nodes[0].send(list("lock"))).is_empty());
 }
 

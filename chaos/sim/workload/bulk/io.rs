@@ -7,6 +7,7 @@ use bytes::Bytes;
 use dunlin_core::client::{ControlClient, ControlStatus, NodeClient};
 use dunlin_core::control::{ApplyError, LiveLayouts, View};
 use dunlin_core::listing::{ListingError, PageBudget, PageContext, Work, visible_values};
+use dunlin_core::locks::SharedQueues;
 use dunlin_core::replication::{
     ClientRequest, Command, Condition, Failure, InteractiveOperation, InteractiveRequest, KeyView, NewContent,
     Operation, Options, OtherWriters, Outcome, StrongCommand, StrongOperation, StrongOutcome, TransactionId,
@@ -79,6 +80,7 @@ struct Environment {
     running: BTreeSet<ProcessId>,
     /// The last known state of each node that has run.
     nodes: BTreeMap<usize, NodeState>,
+    lock_queues: BTreeMap<ProcessId, SharedQueues>,
 }
 
 struct NodeState {
@@ -105,6 +107,7 @@ impl ClusterIo {
             pages: Vec::new(),
             running: BTreeSet::new(),
             nodes: BTreeMap::new(),
+            lock_queues: BTreeMap::new(),
         };
         ClusterIo {
             mailbox: Mailbox::default(),
@@ -224,6 +227,10 @@ impl ClusterIo {
 impl NodeIo {
     pub(crate) fn cluster(&self) -> &ClusterIo {
         &self.cluster
+    }
+
+    pub(crate) fn lock_queues(&self) -> SharedQueues {
+        self.cluster.lock().lock_queues.entry(self.process).or_default().clone()
     }
 
     pub(crate) fn has_exited(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Runs the `async` code of large values as a client of a simulated node.
 
 use crate::checkers::{Property, Violation};
-use crate::engine::Context;
+use crate::engine::{Context, poll_until_idle};
 use crate::node::{Nodes, SimNode};
 use crate::workload::bulk::{Call, ClusterIo, NodeIo};
 use dunlin_core::replication::{Failure, Outcome};
@@ -9,9 +9,7 @@ use dunlin_model::base::Random;
 use std::cell::RefCell;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Poll, Wake, Waker};
+use std::task::Poll;
 
 /// What a task asks of the simulator.
 pub(super) enum Output {
@@ -40,14 +38,6 @@ pub(super) struct Task {
     job: Job,
 }
 
-struct WakeFlag(AtomicBool);
-
-impl Wake for WakeFlag {
-    fn wake(self: Arc<Self>) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 impl Task {
     pub(super) fn new(node: &SimNode, random: Random, job: impl FnOnce(TaskIo) -> Job) -> Task {
         let io = TaskIo { node: ClusterIo::new(random).connect((node.index(), node.boot())), outputs: Rc::default() };
@@ -63,12 +53,7 @@ impl Task {
     pub(super) fn run(&mut self, cx: &Context, nodes: &Nodes) -> (Poll<()>, Vec<Output>) {
         let cluster = self.io.node.cluster();
         cluster.update(cx, nodes, &[]);
-        let flag = Arc::new(WakeFlag(AtomicBool::new(true)));
-        let waker = Waker::from(Arc::clone(&flag));
-        let mut state = Poll::Pending;
-        while state.is_pending() && flag.0.swap(false, Ordering::Relaxed) {
-            state = self.job.as_mut().poll(&mut std::task::Context::from_waker(&waker));
-        }
+        let state = poll_until_idle(self.job.as_mut());
         let mut outputs = self.io.outputs.take();
         outputs.extend(cluster.mailbox().take_unsent().into_iter().map(|(number, call)| Output::Call(number, call)));
         (state, outputs)

@@ -48,7 +48,8 @@ impl Activity {
     /// Begins a request of `holder` for the lock `name`.
     pub(super) fn lock(&self, node: &NodeIo, name: &str, holder: Bytes) -> Lock<SimKeys> {
         let keys = SimKeys { node: node.clone(), activity: self.clone() };
-        Lock::new(keys, node.key(name.as_bytes()), node.key(format!("{name}{QUEUE_SUFFIX}").as_bytes()), holder)
+        let queue_key = node.key(format!("{name}{QUEUE_SUFFIX}").as_bytes());
+        Lock::new(keys, node.key(name.as_bytes()), queue_key, holder, &node.lock_queues())
     }
 }
 
