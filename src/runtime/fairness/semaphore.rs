@@ -47,7 +47,14 @@ impl FairSemaphore {
 
     /// Waits for `amount` units, which must not exceed the limit. The calls of one tenant complete in order. Cancel-safe.
     pub async fn acquire(&self, amount: usize) -> Permit {
-        let _first = self.0.waiting.lock(current_tenant()).await;
+        let tenant = current_tenant();
+        // Joining the queue costs an allocation, and a batch calls this for each key.
+        if !self.0.waiting.is_locked(&tenant)
+            && let Some(permit) = self.try_acquire(amount)
+        {
+            return permit;
+        }
+        let _first = self.0.waiting.lock(tenant).await;
         loop {
             let released = self.0.released.notified();
             if let Some(permit) = self.try_acquire(amount) {
