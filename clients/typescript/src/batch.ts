@@ -11,7 +11,7 @@ import { bytesOf, pathOf } from "./values.js";
 const MAX_OPERATIONS = 1000;
 /** The server's limit is 16 MiB. */
 const MAX_REQUEST_BYTES = 15 << 20;
-/** The server's limit for the values in a response. It reads further values too, but omits them. */
+/** The server's limit for the values in a response. */
 const MAX_RESPONSE_BYTES = 16 << 20;
 const BELOW_MAJORITY = ["1", "one", "local_quorum"];
 const IF_PRESENT = { if_match: "*" };

@@ -26,6 +26,7 @@ use dunlin_service::kv::{
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::json;
+use std::ops::ControlFlow;
 
 /// Maximum total size of the values in a batch response, in bytes. The response is built in memory.
 pub const MAX_BATCH_VALUE_BYTES: usize = 16 << 20;
@@ -43,16 +44,21 @@ struct ValueBudget<'a> {
     shared: &'a FairSemaphore,
     used_bytes: usize,
     permits: Vec<Permit>,
+    /// Whether a value has exceeded [`MAX_BATCH_VALUE_BYTES`].
+    is_exceeded: bool,
 }
 
 impl ValueBudget<'_> {
+    fn new(shared: &FairSemaphore) -> ValueBudget<'_> {
+        ValueBudget { shared, used_bytes: 0, permits: Vec::new(), is_exceeded: false }
+    }
+
     /// Reserves `bytes` until the budget is dropped. Fails with 503 if this batch or all batches together are too large.
     fn reserve(&mut self, bytes: usize) -> Result<(), Problem> {
         let total = self.used_bytes + bytes;
-        let max = MAX_BATCH_VALUE_BYTES;
-        if total > max {
-            let detail = format!("the values in this batch response exceed {max} bytes; read this key separately");
-            return Err(Problem::new(Code::Overloaded, detail).limit(max));
+        if total > MAX_BATCH_VALUE_BYTES {
+            self.is_exceeded = true;
+            return Err(no_room());
         }
         if total > UNSHARED_VALUE_BYTES && bytes > 0 {
             let permit = self.shared.try_acquire(bytes);
@@ -62,6 +68,12 @@ impl ValueBudget<'_> {
         self.used_bytes = total;
         Ok(())
     }
+}
+
+fn no_room() -> Problem {
+    let max = MAX_BATCH_VALUE_BYTES;
+    let detail = format!("the values in this batch response exceed {max} bytes; read this key separately");
+    Problem::new(Code::Overloaded, detail).limit(max)
 }
 
 /// The `key` and `key_b64` fields of an operation. Its result repeats them.
@@ -102,16 +114,19 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
     let labels: Vec<_> = operations.iter().map(metric_label).collect();
     let mut summary = Operations::new(&request.caller, &operations);
     summary.count_for(&request.caller, service);
-    let mut budget = ValueBudget { shared: &request.state.batch_values, used_bytes: 0, permits: Vec::new() };
-    let mut executed = Vec::from_iter(operations.iter().map(|_| BatchResult::default()));
+    let mut budget = ValueBudget::new(&request.state.batch_values);
+    let mut executed = Vec::from_iter(operations.iter().map(|_| None));
     let trace = Trace::new(options.explain);
     let on_reply = |index: usize, mut reply: Reply<kv::Response<'_>>| {
         trace.add(reply.explanation.take());
         if let Some(result) = executed.get_mut(index) {
-            *result = result_of(reply, service, &mut budget);
+            *result = Some(result_of(reply, service, &mut budget));
         }
+        if budget.is_exceeded { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     };
     service.execute(&request.caller, operations.into_iter(), idempotency_key, on_reply).await;
+    let unread = || KeyResponse::from(no_room()).into_batch_result();
+    let mut executed = Vec::from_iter(executed.into_iter().map(|result| result.unwrap_or_else(unread)));
     for (label, result) in labels.into_iter().zip(&mut executed) {
         if let Some(problem) =
             result.problem.as_mut().filter(|problem| problem.status == 504 && idempotency_key.is_some())

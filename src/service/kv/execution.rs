@@ -11,7 +11,8 @@ use dunlin_model::base::Key;
 use dunlin_runtime::fairness::Permit;
 use futures_util::FutureExt;
 use std::collections::{BTreeMap, VecDeque};
-use std::iter::Enumerate;
+use std::iter::{Enumerate, from_fn};
+use std::ops::ControlFlow;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -34,6 +35,8 @@ pub(super) struct Execution<'a, 'c, I> {
     running: Vec<Running<'a, 'c>>,
     /// The sum of the weights of `running`.
     weight: usize,
+    /// Whether the caller has no room for further values.
+    drops_gets: bool,
     /// The last write of each key, if there is an idempotency key.
     last_writes: BTreeMap<Key, LastWrite>,
 }
@@ -72,6 +75,7 @@ impl<'a: 'c, 'c, I: ExactSizeIterator<Item = Operation>> Execution<'a, 'c, I> {
             idempotency_key,
             running: Vec::with_capacity(operations.len().min(BATCH_CONCURRENCY)),
             weight: 0,
+            drops_gets: false,
             unstarted: operations.enumerate(),
             last_writes: BTreeMap::new(),
         }
@@ -81,7 +85,7 @@ impl<'a: 'c, 'c, I: ExactSizeIterator<Item = Operation>> Execution<'a, 'c, I> {
     pub(super) fn poll(
         &mut self,
         context: &mut Context<'_>,
-        on_reply: &mut impl FnMut(usize, Reply<Response<'a>>),
+        on_reply: &mut impl FnMut(usize, Reply<Response<'a>>) -> ControlFlow<()>,
     ) -> Poll<()> {
         let mut position = 0;
         loop {
@@ -98,10 +102,10 @@ impl<'a: 'c, 'c, I: ExactSizeIterator<Item = Operation>> Execution<'a, 'c, I> {
             {
                 last.refusal = reply.result.as_ref().err().and_then(|error| refusal_after(error, self.service));
             }
-            on_reply(running.index, reply);
+            self.drops_gets |= on_reply(running.index, reply).is_break();
             self.weight -= running.weight;
             let mut waiting = self.running.swap_remove(position).waiting;
-            if let Some((index, operation)) = waiting.pop_front() {
+            if let Some((index, operation)) = from_fn(|| waiting.pop_front()).find(|(_, next)| self.is_wanted(next)) {
                 self.start(index, operation, waiting);
             }
         }
@@ -112,6 +116,9 @@ impl<'a: 'c, 'c, I: ExactSizeIterator<Item = Operation>> Execution<'a, 'c, I> {
         while self.weight < BATCH_CONCURRENCY * PUTS_PER_KEY
             && let Some((index, operation)) = self.unstarted.next()
         {
+            if !self.is_wanted(&operation) {
+                continue;
+            }
             let has_same_key =
                 |running: &&mut Running| running.key.is_some() && running.key.as_ref() == operation.key();
             match self.running.iter_mut().find(has_same_key) {
@@ -119,6 +126,10 @@ impl<'a: 'c, 'c, I: ExactSizeIterator<Item = Operation>> Execution<'a, 'c, I> {
                 None => self.start(index, operation, VecDeque::new()),
             }
         }
+    }
+
+    fn is_wanted(&self, operation: &Operation) -> bool {
+        !(self.drops_gets && matches!(operation, Operation::Get(_)))
     }
 
     fn start(&mut self, index: usize, operation: Operation, waiting: VecDeque<(usize, Operation)>) {

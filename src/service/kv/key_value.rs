@@ -29,6 +29,7 @@ use dunlin_runtime::handle::CoreHandle;
 use dunlin_runtime::telemetry::metrics::Metrics;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
@@ -160,13 +161,13 @@ impl KeyValueService {
     /// run in order, and different keys run concurrently. An `idempotency_key` makes the writes safe to repeat.
     ///
     /// `on_reply` gets the index and the reply of each operation as soon as it ends, so that it can drop values that
-    /// exceed a memory budget.
+    /// exceed a memory budget. Once it returns `Break`, the gets that have not started are dropped without a reply.
     pub async fn execute<'a>(
         &'a self,
         caller: &Caller,
         mut operations: impl ExactSizeIterator<Item = Operation>,
         idempotency_key: Option<IdempotencyKey>,
-        mut on_reply: impl FnMut(usize, Reply<Response<'a>>),
+        mut on_reply: impl FnMut(usize, Reply<Response<'a>>) -> ControlFlow<()>,
     ) {
         if operations.len() > 1 {
             let mut execution = Execution::new(self, caller, operations, idempotency_key);
@@ -177,7 +178,7 @@ impl KeyValueService {
             Some(operation) => Progress::start(self, caller, operation, idempotency_key),
             None => return,
         };
-        poll_fn(|context| progress.poll(context).map(|reply| on_reply(0, reply))).await
+        let _no_gets_are_left = poll_fn(|context| progress.poll(context).map(|reply| on_reply(0, reply))).await;
     }
 
     /// Calls [`Self::execute`] with a list of one.
@@ -188,7 +189,11 @@ impl KeyValueService {
         idempotency_key: Option<IdempotencyKey>,
     ) -> Reply<Response<'_>> {
         let mut only = None;
-        self.execute(caller, std::iter::once(operation), idempotency_key, |_, reply| only = Some(reply)).await;
+        let on_reply = |_, reply| {
+            only = Some(reply);
+            ControlFlow::Continue(())
+        };
+        self.execute(caller, std::iter::once(operation), idempotency_key, on_reply).await;
         only.unwrap_or_else(|| ServiceError::UnexpectedOutcome { in_doubt: true }.into())
     }
 
@@ -197,6 +202,7 @@ impl KeyValueService {
         let mut only = None;
         let on_reply = |_, Reply { result, consistency, condition, explanation }| {
             only = Some(Reply { result: result.and_then(Response::into_read), consistency, condition, explanation });
+            ControlFlow::Continue(())
         };
         self.execute(caller, std::iter::once(Operation::Get(request)), None, on_reply).await;
         only.unwrap_or_else(|| ServiceError::UnexpectedOutcome { in_doubt: false }.into())

@@ -15,7 +15,7 @@ MAX_REQUEST_BYTES = 15 << 20
 """The estimated size of a request. The server's limit is 16 MiB."""
 
 MAX_RESPONSE_BYTES = 16 << 20
-"""The server's limit for the values in a response. It reads further values too, but omits them."""
+"""The server's limit for the values in a response."""
 
 Item = Mapping[str, Any]
 """An encoded operation."""

@@ -122,3 +122,20 @@ fn values_beyond_the_response_limit_get_503() {
         );
     });
 }
+
+#[test]
+fn full_response_reads_no_further_values_but_runs_the_writes() {
+    with_limits(HttpLimits { max_value_bytes: VALUE_LIMIT, ..HttpLimits::default() }, VALUE_LIMIT, async |api| {
+        api.put("/kv/large", &"x".repeat(MAX_INLINE_VALUE_BYTES)).await;
+        let mut ops = vec![json!({"op": "get", "key": "large"}); MAX_BATCH_OPERATIONS - 1];
+        ops.push(json!({"op": "put", "key": "large", "value": "small"}));
+        let before = api.commands();
+        let response = api.send(Request::raw(Method::POST, "/batch").body(json!({"ops": ops}).to_string())).await;
+        let results = response.json().unwrap()["results"].as_array().unwrap().clone();
+        let fitting = MAX_BATCH_VALUE_BYTES / MAX_INLINE_VALUE_BYTES;
+        let (put, gets) = results.split_last().unwrap();
+        assert!(gets[fitting..].iter().all(|result| result["problem"]["limit"] == MAX_BATCH_VALUE_BYTES));
+        assert_eq!((gets.len(), &put["status"]), (MAX_BATCH_OPERATIONS - 1, &json!(204)));
+        assert_eq!(api.commands() - before, fitting + 2, "one get that does not fit, and the put");
+    });
+}

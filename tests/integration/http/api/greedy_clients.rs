@@ -14,6 +14,7 @@ use dunlin_service::kv::{GetRequest, Operation};
 use futures_util::FutureExt;
 use serde_json::json;
 use std::io::ErrorKind;
+use std::ops::ControlFlow;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{mpsc, watch};
@@ -189,7 +190,9 @@ async fn concurrent_batches_leave_room_in_the_queue_for_single_requests() {
     let service = http_state(core, open.into(), HttpLimits::default(), system_wall_clock).service;
     let get = |number: usize| GetRequest::new(Key::new(number.to_string().as_str()).unwrap(), Default::default());
     let caller = Caller::Unrestricted;
-    let batch = |_| Box::pin(service.execute(&caller, (0..32).map(get).map(Operation::Get), None, |_, _| ()));
+    let batch = |_| {
+        Box::pin(service.execute(&caller, (0..32).map(get).map(Operation::Get), None, |_, _| ControlFlow::Continue(())))
+    };
     let mut batches: Vec<_> = (0..100).map(batch).collect();
     // Nothing responds, so each batch submits as many operations as it may and then waits.
     assert!(batches.iter_mut().all(|batch| tokio::task::unconstrained(batch).now_or_never().is_none()));
