@@ -32,12 +32,11 @@ package *args:
 release-checks *groups:
     .ci/release {{groups}}
 
-# Measure the release build, and rewrite the figures of the README and the benchmarks page (needs etcd, Dynomite and Valgrind)
+# Measure the release build, and rewrite the figures of the README and the benchmarks page (needs etcd, Dynomite, Valkey and Valgrind)
 [group("release")]
 figures:
     cargo build --release --workspace --bins
-    .ci/previous-release
-    DUNLIN_BINARY=target/release/dunlin tests/bench/figures.py target/previous-release/target/release/dunlin
+    DUNLIN_BINARY=target/release/dunlin tests/bench/figures.py
 
 # Build the documentation in target/book/book, and check its links (needs mdbook, mdbook-mermaid and lychee, or micromamba)
 [group("check")]

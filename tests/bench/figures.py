@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Measure one binary, and rewrite the tables of README.md and docs/reference/benchmarks.md, and the failover chart.
 
-    DUNLIN_BINARY=target/release/dunlin tests/bench/figures.py OLD_BINARY
+    DUNLIN_BINARY=target/release/dunlin tests/bench/figures.py
 
-OLD_BINARY is the previous release, from .ci/previous-release. The run takes about 25 minutes on an idle machine.
-Needs Linux, Valgrind, and on the PATH etcd, dynomite, npm, redis-server and redis-cli.
+The run takes about 25 minutes on an idle machine.
+Needs Linux, Valgrind, and on the PATH etcd, dynomite, npm, redis-server, redis-cli, valkey-server and valkey-cli.
 """
 
 import argparse
@@ -26,7 +26,7 @@ ROOT = HERE.parents[1]
 README = ROOT / "README.md"
 BENCHMARKS = ROOT / "docs/reference/benchmarks.md"
 CHART = ROOT / "docs/reference/failover.svg"
-PROGRAMS = ["valgrind", "etcd", "dynomite", "npm", "redis-server", "redis-cli"]
+PROGRAMS = ["valgrind", "etcd", "dynomite", "npm", "redis-server", "redis-cli", "valkey-server", "valkey-cli"]
 TURNS = "--turns 5 --duration 1 --warm-up 1"
 DEFAULT_PARTITIONS = "1024"
 # The names of a false condition in Dunlin and in etcd.
@@ -34,14 +34,23 @@ LOST_RACES = {"412", "comparison"}
 
 # One `dunlin bench`: its options, and the name of each workload in the table.
 Run = namedtuple("Run", ["options", "workloads"])
+SINGLE_AND_BATCHED = [
+    Run("--keys 50000", {"get": "GET", "put": "PUT", "put-delete": "PUT and DELETE"}),
+    Run(
+        "--keys 50000 --connections 12 --batch 64",
+        {"get": "GET in batches", "put": "PUT in batches", "put-delete": "PUT and DELETE in batches"},
+    ),
+]
 DYNOMITE = [
-    Run("--keys 50000", {"get": "GET", "put": "PUT"}),
+    *SINGLE_AND_BATCHED,
     Run("--keys 50000 --r 1", {"put": "PUT with `r=1`"}),
     Run("--keys 3000 --connections 1", {"get": "GET, 1 connection", "put": "PUT, 1 connection"}),
     Run("--keys 50000 --connections 256", {"get": "GET, 256 connections", "put": "PUT, 256 connections"}),
 ]
 ETCD = [
     Run("--keys 20000 --strong", {"get": "GET", "put": "PUT", "cas": "Compare-and-set", "hot": "PUT of one key"}),
+    Run("--keys 20000 --strong --idempotent", {"put": "PUT with an idempotency key"}),
+    Run("--keys 20000 --strong", {"put-delete": "PUT and DELETE"}),
     Run("--keys 20000 --strong --partition-key", {"scan": "Scan within a partition key"}),
     Run("--keys 20000 --strong", {"scan": "Scan across partitions"}),
     Run("--keys 20000 --partition-key", {"scan": "Scan of eventual keys within a partition key"}),
@@ -64,6 +73,8 @@ DUNLIN = [
     Run("--keys 20000", {"get": "GET", "put": "PUT"}),
     Run("--keys 20000 --strong", {"get": "Strong GET", "put": "Strong PUT", "txn": "Transaction"}),
 ]
+# The columns of the README's table.
+HEADLINES = ["GET", "PUT", "PUT and DELETE", "GET in batches", "PUT in batches"]
 # The names that costs.py has for the workloads of `DUNLIN`.
 COSTS = {"GET": "get", "PUT": "put", "Strong GET": "strong-get", "Strong PUT": "strong-put", "Transaction": "txn"}
 
@@ -103,18 +114,18 @@ def compare_with(system, runs):
     return compare(runs, "--local", wrapper=[HERE / "peers.py", system])
 
 
-def compare_clusters(own_options, peer_binary):
-    """Compare a cluster with `own_options` with a durable cluster of `peer_binary`."""
+def compare_in_memory():
+    """Compare a cluster in in-memory mode with a durable one."""
     with (
-        dev_cluster("--partitions", DEFAULT_PARTITIONS, *own_options) as own,
-        dev_cluster("--partitions", DEFAULT_PARTITIONS, program=peer_binary) as peer,
+        dev_cluster("--partitions", DEFAULT_PARTITIONS, "--memory") as own,
+        dev_cluster("--partitions", DEFAULT_PARTITIONS) as peer,
     ):
         return compare(DUNLIN, f"--url {','.join(own.urls)} --peer {','.join(peer.urls)}")
 
 
-def count_instructions(path):
+def count_instructions():
     """Return the instructions per request by the names of costs.py."""
-    lines = output_of("env", f"DUNLIN_BINARY={path}", HERE / "costs.py", *COSTS.values())
+    lines = output_of(HERE / "costs.py", *COSTS.values())
     counts = re.findall(r"^(\S+) +([\d,]+) instructions", lines, re.MULTILINE)
     return {name: int(count.replace(",", "")) for name, count in counts}
 
@@ -156,15 +167,17 @@ def comparison_rows(results):
 
 def other_rows():
     rows = []
-    kinds = {"put": "PUT", "counters": "Increment", "hot": "PUT of one key", "increment": "Increment of one key"}
+    kinds = {"counters": "Increment", "hot": "PUT of one key", "increment": "Increment of one key"}
     for name, turns in compare([Run("--keys 20000", kinds)], "--local").items():
         rows.append([name, rounded(rate(turns.own))])
     large = bench(f"--local {TURNS} --keys 2000 --value-size 64KiB --workload put")["stages"]
     rows.append(["PUT of 64 KiB", rounded(rate(large))])
-    sustained = bench("--local --workload put --turns 12 --duration 10")["stages"]
-    rows.append(["PUT in the first 30 seconds of two minutes", rounded(rate(sustained[:3]))])
-    rows.append(["PUT in the last 30 seconds", rounded(rate(sustained[-3:]))])
     return rows
+
+
+def sustained_rows():
+    stages = bench("--local --workload put --turns 12 --duration 10")["stages"]
+    return [["PUT", f"{rate(stages[-3:]) / rate(stages[:3]):.2f}"]]
 
 
 def client_rows(*wrapper):
@@ -190,45 +203,49 @@ def replace_table(text, heading, rows):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("old_binary", help="the binary of the previous release")
     parser.add_argument("--tools", default="target/release", help="directory with `dunlin` and `chaos`")
     arguments = parser.parse_args()
     if missing := [program for program in PROGRAMS if not shutil.which(program)]:
         sys.exit(f"cannot find {', '.join(missing)}")
 
-    old_counts = count_instructions(arguments.old_binary)
-    counts = count_instructions(binary())
+    counts = count_instructions()
     chart = ROOT / "target/failover.svg"
     frozen = fail_one_node(arguments.tools, 5, "freeze", chart)
     killed = fail_one_node(arguments.tools, 3, "kill", chart)
     dynomite = compare_with("dynomite", DYNOMITE)
+    valkey = compare_with("valkey", SINGLE_AND_BATCHED)
     etcd = compare_with("etcd", ETCD)
     transactions = compare_with("etcd-json", TRANSACTIONS)
-    in_memory = compare_clusters(["--memory"], binary())
+    in_memory = compare_in_memory()
     others = other_rows()
-    releases = compare_clusters([], arguments.old_binary)
 
     tables = {
         "Dunlin": describe_machine(),
         "Failed of 400 after the fault; slowest": [[name, killed[name], frozen[name]] for name in killed],
         "Eventual keys": comparison_rows(dynomite),
+        "Eventual keys, against Valkey": [
+            [name, ratio(turns), latencies(turns.peer)] for name, turns in valkey.items()
+        ],
         "Strong keys, unless stated": comparison_rows(etcd),
         "Each transaction": comparison_rows(transactions),
-        "Request": [
-            [name, rounded(counts[key]), f"{counts[key] / old_counts[key]:.2f}", ratio(releases[name])]
-            for name, key in COSTS.items()
-        ],
+        "Request": [[name, rounded(counts[key])] for name, key in COSTS.items()],
         "In memory": [[name, ratio(turns)] for name, turns in in_memory.items()],
         "Workload": others,
+        "For two minutes": sustained_rows(),
         "Call": client_rows(),
         "64 concurrent callers": client_rows(HERE / "peers.py", "dynomite"),
     }
     page = BENCHMARKS.read_text()
     for heading, rows in tables.items():
         page = replace_table(page, heading, rows)
+    peers = [
+        ("etcd", "Strong", etcd),
+        ("Dynomite on Redis with fsync", "Eventual", dynomite),
+        ("Valkey with two replicas and fsync", "Eventual", valkey),
+    ]
     summary = [
-        ["etcd", "Strong", ratio(etcd["GET"]), ratio(etcd["PUT"])],
-        ["Dynomite on Redis with fsync", "Eventual", ratio(dynomite["GET"]), ratio(dynomite["PUT"])],
+        [name, keys, *(ratio(results[column]) if column in results else "" for column in HEADLINES)]
+        for name, keys, results in peers
     ]
     README.write_text(replace_table(README.read_text(), "Throughput relative to", summary))
     BENCHMARKS.write_text(page)
