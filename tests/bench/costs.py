@@ -29,6 +29,7 @@ BASELINE = Path(__file__).with_suffix(".json")
 NODES = ["a", "b", "c"]
 CONNECTIONS = 64
 KEYS = 4096
+BATCH_KEYS = 64
 VALUE = random.Random(0).randbytes(50).hex()
 LIGHT_LOAD_DIVISOR = 8
 # The nodes finish the work that follows a response within this time.
@@ -52,11 +53,19 @@ def transaction(number):
     return "POST", "/txn", json.dumps({"then": puts})
 
 
-# In each round, every connection sends one request. `request` returns the request with a given number.
-Workload = namedtuple("Workload", ["rounds", "connections", "request"])
+def batch(number, **fields):
+    operations = [{"key": key("", BATCH_KEYS * number + offset), **fields} for offset in range(BATCH_KEYS)]
+    return "POST", "/batch", json.dumps({"ops": operations})
+
+
+# In each round, every connection sends one request. `request` returns the request with a given number. Its costs are
+# divided by `keys`.
+Workload = namedtuple("Workload", ["rounds", "connections", "request", "keys"], defaults=[1])
 WORKLOADS = {
     "get": Workload(192, CONNECTIONS, lambda number: ("GET", key("/kv/", number), "")),
     "put": Workload(96, CONNECTIONS, lambda number: ("PUT", key("/kv/", number), VALUE)),
+    "batch-get": Workload(64, 3, lambda number: batch(number, op="get"), BATCH_KEYS),
+    "batch-put": Workload(32, 3, lambda number: batch(number, op="put", value=VALUE), BATCH_KEYS),
     "strong-get": Workload(96, CONNECTIONS, lambda number: ("GET", key("/kv/strong/", number), "")),
     "strong-put": Workload(32, CONNECTIONS, lambda number: ("PUT", key("/kv/strong/", number), VALUE)),
     # With more connections, transactions time out under Callgrind.
@@ -77,8 +86,9 @@ class Cluster:
         for port in ports:
             wait_until(lambda port=port: is_ready(port))
         run(binary(), "namespace", "set", "strong/", "--consistency", "strong", "--url", f"http://127.0.0.1:{ports[0]}")
-        addresses = [("127.0.0.1", ports[number % len(ports)]) for number in range(CONNECTIONS)]
-        self._connections = [stack.enter_context(socket.create_connection(address)) for address in addresses]
+        self._addresses = [("127.0.0.1", ports[number % len(ports)]) for number in range(CONNECTIONS)]
+        self._connections = []
+        self._stack = stack
         self._sent = 0
         self._failure = None
 
@@ -96,12 +106,12 @@ class Cluster:
         """Send `rounds` requests on each connection, spread over at least `seconds`. Return the time taken."""
         started = time.monotonic()
         for done in range(1, rounds + 1):
-            for connection in self._connections[: workload.connections]:
+            for connection in self._connections:
                 method, path, body = workload.request(self._sent)
                 self._sent += 1
                 length = f"Content-Length: {len(body)}\r\n" if body else ""
                 connection.sendall(f"{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\n{length}\r\n{body}".encode())
-            for connection in self._connections[: workload.connections]:
+            for connection in self._connections:
                 response = http.client.HTTPResponse(connection)
                 response.begin()
                 text = response.read()
@@ -111,7 +121,12 @@ class Cluster:
         return time.monotonic() - started
 
     def warm_up(self, workload, rounds):
-        """Repeat `send` until no request fails. Nodes stall while Callgrind translates their code."""
+        """Connect, and repeat `send` until no request fails. Nodes stall while Callgrind translates their code."""
+        # The nodes close the connections that an earlier workload has left idle.
+        for connection in self._connections:
+            connection.close()
+        addresses = self._addresses[: workload.connections]
+        self._connections = [self._stack.enter_context(socket.create_connection(address)) for address in addresses]
         for _ in range(MAX_WARM_UP_ATTEMPTS):
             self._failure = None
             self.send(workload, rounds)
@@ -192,13 +207,14 @@ def totals_of(profile):
 
 def measure(cluster, name, directory):
     workload = WORKLOADS[name]
-    rounds, connections, _ = workload
+    rounds = workload.rounds
+    keys_per_round = workload.connections * workload.keys
     light_rounds = rounds // LIGHT_LOAD_DIVISOR
     cluster.warm_up(workload, light_rounds)
     seconds, full = cluster.count(workload, rounds, profiles=directory / name)
     _, light = cluster.count(workload, light_rounds, seconds, profiles=directory / f"{name}-light")
-    costs = {unit: (full[unit] - light[unit]) / (rounds - light_rounds) / connections for unit in UNITS}
-    periodic = full["all instructions"] - costs["instructions"] * rounds * connections
+    costs = {unit: (full[unit] - light[unit]) / (rounds - light_rounds) / keys_per_round for unit in UNITS}
+    periodic = full["all instructions"] - costs["instructions"] * rounds * keys_per_round
     costs["periodic instructions/s"] = periodic / (seconds + SETTLE_S)
     return {unit: round(cost, 2) if cost < 1000 else round(cost) for unit, cost in costs.items()}
 
@@ -213,10 +229,10 @@ def main():
         parser.error(f"unknown workloads: {', '.join(unknown)}")
     arguments.profiles.mkdir(parents=True, exist_ok=True)
     baseline = json.loads(BASELINE.read_text())
-    print("Per request on all nodes together, with the ratio to the baseline:")
+    print("Per request or key of a batch on all nodes together, with the ratio to the baseline:")
     with ExitStack() as stack:
         cluster = Cluster(stack)
-        for name in sorted({"put" if name in ("get", "put") else "strong-put" for name in arguments.workloads}):
+        for name in sorted({"strong-put" if name.startswith(("strong", "txn")) else "put" for name in arguments.workloads}):
             cluster.warm_up(WORKLOADS[name], KEYS // CONNECTIONS)
         cluster.control("instrumentation", "on")
         for name in arguments.workloads:
