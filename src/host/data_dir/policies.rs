@@ -1,4 +1,7 @@
-//! The file `policies.json`, which holds this node's copy of the cluster's policies.
+//! The files that hold this node's copy of the cluster's policies.
+//!
+//! `policies.json` is a snapshot of the document. If it is large, later changes are saved in `policy-changes.json`, which
+//! applies only to the snapshot whose hash it has.
 
 use super::directory::DataDir;
 use super::identity::{GENESIS_FILE, has_store};
@@ -6,8 +9,8 @@ use super::state_files::{Contents, StateError, StateFile, table};
 use crate::process::error::ServeError;
 use crate::process::log_throttle::LogThrottle;
 use dunlin_core::control::PolicyInput;
-use dunlin_model::base::{NodeId, WallTime};
-use dunlin_model::policy::{AUTHENTICATION_ENTRY, Policies};
+use dunlin_model::base::{ClusterVersion, NodeId, WallTime};
+use dunlin_model::policy::{AUTHENTICATION_ENTRY, Policies, PolicyEntries};
 use dunlin_store::DiskErrorKind;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -18,6 +21,10 @@ use std::time::{Duration, Instant};
 /// Created when the node first synchronizes its policies, or starts without peers. Only the owner can read it, because
 /// it contains password hashes.
 const POLICIES: StateFile<SavedPolicies> = StateFile::new(&table::POLICIES);
+const CHANGES: StateFile<Changes> = StateFile::new(&table::POLICY_CHANGES);
+
+/// A snapshot with fewer live entries is rewritten for each change, which then costs little more than its syncs.
+const MIN_ENTRIES_FOR_CHANGES: usize = 64;
 
 /// Interval between attempts to save while the process has no free file descriptor.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -37,7 +44,7 @@ pub enum PolicyHistory {
     NeverSynchronized,
 }
 
-/// The contents of the file.
+/// The contents of the files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedPolicies {
     /// The document.
@@ -46,16 +53,35 @@ pub struct SavedPolicies {
     pub history: PolicyHistory,
 }
 
-/// Writes the file for a running node. Its synchronous methods block.
+/// Writes the files for a running node. Its synchronous methods block.
 #[derive(Debug, Clone)]
 pub struct PolicyWriter {
     directory: DataDir,
     /// Locked during a write.
-    saved: Arc<Mutex<SavedPolicies>>,
+    files: Arc<Mutex<Files>>,
     /// Whether the last attempt to save found the disk full.
     is_full: Arc<AtomicBool>,
     /// Counts the publications of policies, so that a retry ends once its policies are outdated.
     published: Arc<AtomicU64>,
+}
+
+/// What a [`PolicyWriter`] knows about the files.
+#[derive(Debug)]
+struct Files {
+    saved: SavedPolicies,
+    /// The last snapshot that this process has written.
+    snapshot: Option<Policies>,
+    /// The sum of the entries in all writes of [`CHANGES`] since that snapshot.
+    entries_written: usize,
+    /// Whether every binary that can open the directory reads [`CHANGES`].
+    allows_changes: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Changes {
+    /// The [`Policies::hash`] of the snapshot.
+    snapshot: u64,
+    entries: PolicyEntries,
 }
 
 #[derive(Serialize)]
@@ -77,7 +103,42 @@ impl SavedPolicies {
     /// Without the file, the policies count as empty and never synchronized.
     pub(super) fn load(directory: &DataDir) -> Result<SavedPolicies, ServeError> {
         let empty = || SavedPolicies { policies: Policies::default(), history: PolicyHistory::NeverSynchronized };
-        Ok(directory.load(&POLICIES)?.unwrap_or_else(empty))
+        let Some(mut saved) = directory.load(&POLICIES)? else { return Ok(empty()) };
+        if let Some(changes) = directory.load(&CHANGES)?.filter(|changes| changes.snapshot == saved.policies.hash()) {
+            saved.policies.merge_entries(&changes.entries);
+        }
+        Ok(saved)
+    }
+}
+
+impl Files {
+    fn save(&mut self, directory: &DataDir, next: SavedPolicies) -> Result<(), StateError> {
+        if let Some(changes) = self.changes_to(&next) {
+            CHANGES.save(directory.files(), &changes)?;
+            self.entries_written += changes.entries.len();
+        } else {
+            // After an error, either snapshot may be on the disk.
+            self.snapshot = None;
+            POLICIES.save(directory.files(), &next)?;
+            self.snapshot = Some(next.policies.clone());
+            self.entries_written = 0;
+        }
+        self.saved = next;
+        Ok(())
+    }
+
+    /// Returns `None` if a new snapshot is due. That is so once the changes have cost as much as the last one, which makes
+    /// the average cost of a change grow with the square root of the document's size.
+    fn changes_to(&self, next: &SavedPolicies) -> Option<Changes> {
+        let snapshot = self.snapshot.as_ref().filter(|_| self.allows_changes)?;
+        let entries = next.policies.changes_since(snapshot);
+        if snapshot.iter().count() < MIN_ENTRIES_FOR_CHANGES.max(self.entries_written + entries.len()) {
+            return None;
+        }
+        // Entries cannot convey everything, such as the horizon of a peer.
+        let mut loaded = snapshot.clone();
+        loaded.merge_entries(&entries);
+        (loaded == next.policies).then(|| Changes { snapshot: snapshot.hash(), entries })
     }
 }
 
@@ -94,24 +155,28 @@ impl Contents for SavedPolicies {
 }
 
 impl PolicyWriter {
-    /// Creates the writer for a file that holds `saved`.
+    /// Creates the writer for files that hold `saved`.
     pub fn new(directory: DataDir, saved: SavedPolicies) -> PolicyWriter {
         PolicyWriter {
             directory,
-            saved: Arc::new(Mutex::new(saved)),
+            files: Arc::new(Mutex::new(Files { saved, snapshot: None, entries_written: 0, allows_changes: false })),
             is_full: Arc::default(),
             published: Arc::default(),
         }
     }
 
     /// Saves the policies on a blocking thread, retrying for as long as the process has no free file descriptor.
-    /// Returns the response for the policy replicator.
-    pub async fn save_with_retry(self, policies: Arc<Policies>) -> Result<PolicyInput, ServeError> {
+    /// Returns the response for the policy replicator. `version` is the cluster version in the saved layouts.
+    pub async fn save_with_retry(
+        self,
+        policies: Arc<Policies>,
+        version: ClusterVersion,
+    ) -> Result<PolicyInput, ServeError> {
         let mut throttle = LogThrottle::default();
         loop {
             let writer = self.clone();
             let policies = Arc::clone(&policies);
-            let saved = tokio::task::spawn_blocking(move || writer.save(&policies)).await;
+            let saved = tokio::task::spawn_blocking(move || writer.save(&policies, version)).await;
             let Err(error) = saved.map_err(|error| ServeError::Failed(error.to_string()))? else {
                 return Ok(PolicyInput::Persisted);
             };
@@ -141,10 +206,10 @@ impl PolicyWriter {
             return;
         }
         let is_settled = move || {
-            let mut saved = writer.saved.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut files = writer.files.lock().unwrap_or_else(PoisonError::into_inner);
             let is_needed =
                 writer.is_full.load(Ordering::Relaxed) && writer.published.load(Ordering::Relaxed) == number;
-            !is_needed || writer.save_locked(&mut saved, &policies).is_ok()
+            !is_needed || writer.save_locked(&mut files, &policies).is_ok()
         };
         tokio::spawn(async move {
             while tokio::task::spawn_blocking(is_settled.clone()).await.is_ok_and(|is_settled| !is_settled) {
@@ -154,24 +219,27 @@ impl PolicyWriter {
     }
 
     /// Atomically replaces the saved policies.
-    fn save(&self, policies: &Policies) -> Result<(), StateError> {
-        self.save_locked(&mut self.saved.lock().unwrap_or_else(PoisonError::into_inner), policies)
+    fn save(&self, policies: &Policies, version: ClusterVersion) -> Result<(), StateError> {
+        let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        files.allows_changes = version >= ClusterVersion::V6;
+        self.save_locked(&mut files, policies)
     }
 
-    fn save_locked(&self, saved: &mut SavedPolicies, policies: &Policies) -> Result<(), StateError> {
-        let next = SavedPolicies { policies: policies.clone(), history: saved.history };
-        POLICIES.save(self.directory.files(), &next)?;
+    fn save_locked(&self, files: &mut Files, policies: &Policies) -> Result<(), StateError> {
+        files.save(&self.directory, SavedPolicies { policies: policies.clone(), history: files.saved.history })?;
         self.is_full.store(false, Ordering::Relaxed);
-        *saved = next;
         Ok(())
     }
 
     /// Records that the saved policies are complete. Writes the file only the first time.
     pub fn mark_synchronized(&self) -> Result<(), ServeError> {
-        let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
-        match std::mem::replace(&mut saved.history, PolicyHistory::Synchronized) {
+        let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        match std::mem::replace(&mut files.saved.history, PolicyHistory::Synchronized) {
             PolicyHistory::Synchronized => Ok(()),
-            PolicyHistory::NeverSynchronized => self.directory.save(&POLICIES, &*saved),
+            PolicyHistory::NeverSynchronized => {
+                files.snapshot = None;
+                self.directory.save(&POLICIES, &files.saved)
+            }
         }
     }
 }
@@ -227,6 +295,57 @@ mod tests {
         );
     }
 
+    fn write_token(policies: &mut Policies, number: usize, value: Option<&str>) {
+        policies.write(WallTime(1_000), NodeId(1), &format!("token/{number}"), value.map(String::from)).unwrap();
+    }
+
+    /// Saves `changes` single changes of a document with 200 entries, and returns how many of them rewrote the snapshot.
+    fn count_snapshots(version: ClusterVersion, changes: usize) -> usize {
+        let (directory, files) = DataDir::temporary();
+        let load = || load_policies(directory.path()).unwrap();
+        let snapshot = || std::fs::read(directory.path().join(table::POLICIES.name)).ok();
+        let writer = PolicyWriter::new(files, load());
+        let mut policies = Policies::default();
+        (0..200).for_each(|number| write_token(&mut policies, number, Some("1")));
+        let rewrites_snapshot = |number: &usize| {
+            let before = snapshot();
+            write_token(&mut policies, *number, number.is_multiple_of(2).then_some("2"));
+            writer.save(&policies, version).unwrap();
+            if *number == 5 {
+                writer.mark_synchronized().unwrap();
+            }
+            assert_eq!(load().policies, policies);
+            snapshot() != before
+        };
+        (0..changes).filter(rewrites_snapshot).count()
+    }
+
+    #[test]
+    fn large_document_is_seldom_rewritten_and_always_reloaded() {
+        assert_eq!(count_snapshots(ClusterVersion::V6, 40), 4);
+    }
+
+    #[test]
+    fn snapshot_has_every_change_while_the_previous_release_can_return() {
+        assert_eq!(count_snapshots(ClusterVersion::V5, 5), 5);
+    }
+
+    #[test]
+    fn golden_changes_apply_only_to_their_snapshot() {
+        let changes = Changes::from_json(include_str!("../../../tests/golden/v6/policy-changes.json")).unwrap();
+        let (directory, files) = DataDir::temporary();
+        files.save(&CHANGES, &changes).unwrap();
+        let has_change = |snapshot: &Policies| {
+            save_policies(directory.path(), snapshot).unwrap();
+            load_policies(directory.path()).unwrap().policies.get("namespace/later/").is_some()
+        };
+        let mut snapshot = SavedPolicies::from_json(GOLDEN).unwrap().policies;
+        assert_eq!(changes.snapshot, snapshot.hash());
+        assert!(has_change(&snapshot));
+        write_token(&mut snapshot, 1, Some("1"));
+        assert!(!has_change(&snapshot));
+    }
+
     #[test]
     fn loss_of_both_files_turns_authentication_on() {
         let (directory, files) = DataDir::temporary();
@@ -251,7 +370,7 @@ mod tests {
         let load = || load_policies(directory.path()).unwrap();
         assert_eq!(load().policies, Policies::default());
         let (writer, golden) = (PolicyWriter::new(files, load()), SavedPolicies::from_json(GOLDEN).unwrap());
-        writer.save(&golden.policies).unwrap();
+        writer.save(&golden.policies, ClusterVersion::V6).unwrap();
         assert_eq!(load(), SavedPolicies { history: PolicyHistory::NeverSynchronized, ..golden.clone() });
         writer.mark_synchronized().unwrap();
         assert_eq!(load(), golden);

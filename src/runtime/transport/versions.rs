@@ -22,13 +22,18 @@ impl Versions {
         self.current.fetch_max(version.0, Ordering::Relaxed);
     }
 
+    /// Returns the highest version that a durable layout of this node has had.
+    pub fn current(&self) -> ClusterVersion {
+        ClusterVersion(self.current.load(Ordering::Relaxed))
+    }
+
     /// Returns a channel that has an error once a peer has shown that this node runs the wrong binary.
     pub fn error(&self) -> watch::Receiver<Option<VersionError>> {
         self.error.subscribe()
     }
 
     pub(super) fn get(&self) -> NodeVersions {
-        NodeVersions { supported: self.supported, current: ClusterVersion(self.current.load(Ordering::Relaxed)) }
+        NodeVersions { supported: self.supported, current: self.current() }
     }
 
     /// Returns whether this node can exchange messages with an authenticated peer.

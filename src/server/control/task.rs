@@ -389,7 +389,8 @@ impl ControlTask {
     /// Saves the policies. It does not wait for a full disk, because the node would keep accepting revoked credentials.
     /// A lack of file descriptors is brief, because the listener then sheds connections.
     fn persist_policies(&mut self, policies: Arc<Policies>) {
-        self.saving_policies = Some(tokio::spawn(self.policy_writer.clone().save_with_retry(policies)));
+        let version = self.context.transport.versions().current();
+        self.saving_policies = Some(tokio::spawn(self.policy_writer.clone().save_with_retry(policies, version)));
     }
 
     /// Saves the start or the end of a removal. It blocks this thread, so that the process cannot exit first. After a

@@ -77,6 +77,8 @@ pub const POLICIES: FileSpec = row(
     "Restore both copies, or start the node without them. It then gets the users, tokens and namespaces from its peers, \
      and loses them if it has none",
 );
+/// The changes since a large [`POLICIES`] was written. They can include revocations.
+pub const POLICY_CHANGES: FileSpec = row("policy-changes.json", Mutable, Included, Fatal, RESTORE);
 /// The nodes that this node has admitted with tickets.
 pub const USED_TICKETS: FileSpec = row(
     "invitations",
@@ -135,6 +137,7 @@ pub const FILES: &[FileSpec] = &[
     LAYOUTS,
     LAYOUT_PROGRESS,
     POLICIES,
+    POLICY_CHANGES,
     USED_TICKETS,
     REMOVED,
     RUNS,
