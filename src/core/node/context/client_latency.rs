@@ -41,6 +41,11 @@ impl ClientLatency {
         self.samples.push_back((now, now.0.saturating_sub(started.0)));
     }
 
+    /// Returns whether a request has finished within `period`.
+    pub(crate) fn has_finished_within(&self, now: Time, period: Duration) -> bool {
+        self.samples.back().is_some_and(|(ended, _)| now.since(*ended) < period)
+    }
+
     /// Summarizes the requests that finished within the last `period`.
     pub(crate) fn summarize(&self, now: Time, period: Duration) -> ClientLoad {
         let recent = self.samples.iter().rev().take_while(|(ended, _)| now.since(*ended) <= period);

@@ -39,8 +39,16 @@ const RETRY_DELAY_MS: u64 = 2_000;
 /// Maximum time between two attempts to purge or fold a counter, in milliseconds.
 const MAX_COUNTER_RETRY_DELAY_MS: u64 = 600_000;
 
-/// Maximum number of reads and deletes in flight. A client would need more requests in flight to write faster.
+/// The range of the limit on reads and deletes in flight. A shard divides its time by the requests in flight, so the lower
+/// end leaves busy clients about half of it. A client would need more than the upper end to write faster.
+const MIN_IN_FLIGHT: usize = 256;
 const MAX_IN_FLIGHT: usize = 2_048;
+
+/// The limit is at its upper end unless the shard has responded to a client within this time.
+const CLIENTS_ACTIVE_FOR: Duration = Duration::from_secs(1);
+
+/// Otherwise it grows by one for this many milliseconds by which the earliest check is overdue.
+const BACKLOG_MS_PER_SLOT: u64 = 20;
 
 /// Maximum number of scheduled keys that one pass examines, and the size of the records at which it stops reading.
 const MAX_PASS_KEYS: usize = 4_096;
@@ -120,13 +128,23 @@ impl Expiry {
             self.first_unscheduled = Some(WallTime(0));
         }
         let in_flight = deletes_in_flight + store.loads().expiry_reads().count();
-        let free_slots = MAX_IN_FLIGHT.saturating_sub(in_flight);
+        let free_slots = self.in_flight_limit(cx, store).saturating_sub(in_flight);
         let is_checking = self.retention.advance(cx, store, in_flight);
         self.read_due(cx, store, free_slots);
         let has_backlog = self.schedule.first().is_some_and(|(at, _)| at <= cx.now.wall);
         if has_backlog || self.sweep(cx, store, free_slots) || is_checking {
             cx.timers.set(cx.now.time + BACKLOG_INTERVAL, Timer::Expiry);
         }
+    }
+
+    fn in_flight_limit(&self, cx: &Context, store: &LocalStore) -> usize {
+        let has_clients = cx.client_latency.has_finished_within(cx.now.time, CLIENTS_ACTIVE_FOR);
+        // Puts may be waiting for the space of expired values.
+        if !has_clients || store.space() != DiskSpace::Available {
+            return MAX_IN_FLIGHT;
+        }
+        let overdue_ms = self.schedule.first().map_or(0, |(at, _)| cx.now.wall.0.saturating_sub(at.0));
+        (overdue_ms / BACKLOG_MS_PER_SLOT).saturating_add(MIN_IN_FLIGHT as u64).min(MAX_IN_FLIGHT as u64) as usize
     }
 
     /// Schedules the next check of the key with `hash`, and returns the delete for its expired versions, if any.

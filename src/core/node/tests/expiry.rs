@@ -295,6 +295,33 @@ fn put_over_an_expired_value_creates_the_key() {
 }
 
 #[test]
+fn expiry_leaves_room_for_clients_unless_they_are_idle() {
+    let (mut scene, node) = (Scene::of(1), NodeId(1));
+    scene.wait(1);
+    for number in 0..2_100 {
+        let key = Key::new(number.to_string()).unwrap();
+        scene.run(node, Command { key, ..expiring(put("k", "goes"), 10_000) });
+    }
+    // Let the first sweep finish.
+    for _ in 0..9 {
+        scene.wait(1_100);
+        scene.settle();
+    }
+    scene.hold_reads(node);
+    scene.take_read_kinds(node);
+    let mut started = 0;
+    let mut started_after = |wait_ms| {
+        scene.run(node, get("absent"));
+        scene.wait(wait_ms);
+        started += scene.take_read_kinds(node).len();
+        started
+    };
+    assert!((256..300).contains(&started_after(600)));
+    assert!((300..350).contains(&started_after(600)));
+    assert_eq!(started_after(1_100), 2_048);
+}
+
+#[test]
 fn expiry_and_its_sweep_start_a_limited_number_of_background_reads() {
     for (restarts, limit) in [(0, 2_048), (1, 512)] {
         let (mut scene, node) = (Scene::of(1), NodeId(1));
