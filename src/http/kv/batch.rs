@@ -39,41 +39,35 @@ const MAX_UNCOUNTED_CONFLICT_BYTES: usize = 4 << 10;
 /// batches therefore succeed while large ones exhaust it.
 const UNSHARED_VALUE_BYTES: usize = 64 << 10;
 
+const REMEDY: &str = "send the operations on this key separately";
+
 /// The memory for the values in one batch response.
 struct ValueBudget<'a> {
     shared: &'a FairSemaphore,
     used_bytes: usize,
     permits: Vec<Permit>,
-    /// Whether a value has exceeded [`MAX_BATCH_VALUE_BYTES`].
-    is_exceeded: bool,
 }
 
 impl ValueBudget<'_> {
     fn new(shared: &FairSemaphore) -> ValueBudget<'_> {
-        ValueBudget { shared, used_bytes: 0, permits: Vec::new(), is_exceeded: false }
+        ValueBudget { shared, used_bytes: 0, permits: Vec::new() }
     }
 
     /// Reserves `bytes` until the budget is dropped. Fails with 503 if this batch or all batches together are too large.
     fn reserve(&mut self, bytes: usize) -> Result<(), Problem> {
         let total = self.used_bytes + bytes;
         if total > MAX_BATCH_VALUE_BYTES {
-            self.is_exceeded = true;
-            return Err(no_room());
+            let detail = format!("the values in this batch response exceed {MAX_BATCH_VALUE_BYTES} bytes; {REMEDY}");
+            return Err(Problem::new(Code::Overloaded, detail).limit(MAX_BATCH_VALUE_BYTES));
         }
         if total > UNSHARED_VALUE_BYTES && bytes > 0 {
             let permit = self.shared.try_acquire(bytes);
-            let detail = "the node has no memory left for the values of batches; read this key separately";
-            self.permits.push(permit.ok_or_else(|| Problem::new(Code::Overloaded, detail))?);
+            let detail = || format!("the node has no memory left for the values of batches; {REMEDY}");
+            self.permits.push(permit.ok_or_else(|| Problem::new(Code::Overloaded, detail()))?);
         }
         self.used_bytes = total;
         Ok(())
     }
-}
-
-fn no_room() -> Problem {
-    let max = MAX_BATCH_VALUE_BYTES;
-    let detail = format!("the values in this batch response exceed {max} bytes; read this key separately");
-    Problem::new(Code::Overloaded, detail).limit(max)
 }
 
 /// The `key` and `key_b64` fields of an operation. Its result repeats them.
@@ -116,17 +110,26 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
     summary.count_for(&request.caller, service);
     let mut budget = ValueBudget::new(&request.state.batch_values);
     let mut executed = Vec::from_iter(operations.iter().map(|_| None));
+    let mut no_room = None;
     let trace = Trace::new(options.explain);
     let on_reply = |index: usize, mut reply: Reply<kv::Response<'_>>| {
         trace.add(reply.explanation.take());
-        if let Some(result) = executed.get_mut(index) {
-            *result = Some(result_of(reply, service, &mut budget));
+        let Some(slot) = executed.get_mut(index) else { return ControlFlow::Continue(()) };
+        match result_of(reply, service, &mut budget) {
+            Ok(result) => *slot = Some(result),
+            Err(problem) => {
+                no_room = Some(problem);
+                return ControlFlow::Break(());
+            }
         }
-        if budget.is_exceeded { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        ControlFlow::Continue(())
     };
     service.execute(&request.caller, operations.into_iter(), idempotency_key, on_reply).await;
-    let unread = || KeyResponse::from(no_room()).into_batch_result();
-    let mut executed = Vec::from_iter(executed.into_iter().map(|result| result.unwrap_or_else(unread)));
+    let dropped = || {
+        let problem = no_room.clone().unwrap_or_else(|| ServiceError::UnexpectedOutcome { in_doubt: true }.into());
+        KeyResponse::from(problem).into_batch_result()
+    };
+    let mut executed = Vec::from_iter(executed.into_iter().map(|result| result.unwrap_or_else(dropped)));
     for (label, result) in labels.into_iter().zip(&mut executed) {
         if let Some(problem) =
             result.problem.as_mut().filter(|problem| problem.status == 504 && idempotency_key.is_some())
@@ -318,8 +321,12 @@ pub(crate) fn parse_ttl(ttl: TimeToLive) -> Result<Ttl, Problem> {
     query::ttl("ttl", text.trim())
 }
 
-/// Encodes a reply. If its values do not fit into `budget`, the result of a read is a 503 instead.
-fn result_of(reply: Reply<kv::Response<'_>>, service: &KeyValueService, budget: &mut ValueBudget<'_>) -> BatchResult {
+/// Encodes a reply. Fails with 503 if it is that of a read whose values do not fit into `budget`.
+fn result_of(
+    reply: Reply<kv::Response<'_>>,
+    service: &KeyValueService,
+    budget: &mut ValueBudget<'_>,
+) -> Result<BatchResult, Problem> {
     let response = read::render_result(reply.result, reply.condition, service);
     let bytes = match &response.payload {
         Payload::Value(content) => content.value.len(),
@@ -331,11 +338,14 @@ fn result_of(reply: Reply<kv::Response<'_>>, service: &KeyValueService, budget: 
         _ => 0,
     };
     match budget.reserve(bytes) {
-        Ok(()) => response.into_batch_result(),
+        Ok(()) => Ok(response.into_batch_result()),
         // A value with a condition is that of a patch. It has been applied, so the client must not repeat it.
-        Err(_) if response.condition.is_some() => {
-            BatchResult { value: None, truncated: Some(true), size: Some(bytes as u64), ..response.into_batch_result() }
-        }
-        Err(problem) => KeyResponse::from(problem).into_batch_result(),
+        Err(_) if response.condition.is_some() => Ok(BatchResult {
+            value: None,
+            truncated: Some(true),
+            size: Some(bytes as u64),
+            ..response.into_batch_result()
+        }),
+        Err(problem) => Err(problem),
     }
 }

@@ -95,6 +95,11 @@ impl Shares {
         shares.shortfall(tenant, 1) == 0
     }
 
+    /// Returns the units of all tenants.
+    pub fn total(&self) -> usize {
+        self.total
+    }
+
     /// Returns the units that `tenant` must release before it may take `amount` more. Zero means that it may take them now.
     pub fn shortfall(&self, tenant: Tenant, amount: usize) -> usize {
         let total = self.total.saturating_add(amount);

@@ -64,6 +64,11 @@ impl FairSemaphore {
         }
     }
 
+    /// Returns the units that all tenants hold.
+    pub fn taken(&self) -> usize {
+        lock(&self.0.shares).total()
+    }
+
     /// Returns the units that the tenant must release before it gets `amount` more.
     pub fn shortfall(&self, amount: usize) -> usize {
         lock(&self.0.shares).shortfall(current_tenant(), amount)

@@ -10,8 +10,8 @@ use dunlin_core::replication::{Failure, IdempotencyKey, TransactionError};
 use dunlin_model::base::Key;
 use dunlin_runtime::fairness::Permit;
 use futures_util::FutureExt;
-use std::collections::{BTreeMap, VecDeque};
-use std::iter::{Enumerate, from_fn};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::iter::{Enumerate, Peekable, from_fn};
 use std::ops::ControlFlow;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -20,23 +20,24 @@ use std::time::Duration;
 /// core's queue for other clients.
 const BATCH_CONCURRENCY: usize = 32;
 
-/// This many puts count as one key. Their values are in memory already, and those that start together share a sync.
-const PUTS_PER_KEY: usize = 8;
+/// A batch starts further puts while all batches of the node have fewer operations than this in progress. Their values are
+/// in memory already, and those that start together share a sync. More would delay the requests of other clients.
+const LIGHT_LOAD_OPERATIONS: usize = 128;
 
 /// How long an operation of a batch waits for its turn before it fails as overloaded.
 const BATCH_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The operations of one call of [`KeyValueService::execute`] that has several.
-pub(super) struct Execution<'a, 'c, I> {
+pub(super) struct Execution<'a, 'c, I: Iterator> {
     service: &'a KeyValueService,
     caller: &'c Caller,
     idempotency_key: Option<IdempotencyKey>,
-    unstarted: Enumerate<I>,
+    unstarted: Peekable<Enumerate<I>>,
     running: Vec<Running<'a, 'c>>,
-    /// The sum of the weights of `running`.
-    weight: usize,
     /// Whether the caller has no room for further values.
     drops_gets: bool,
+    /// The keys of the gets for which it had no room. Their later writes would change what a repeat of the get finds.
+    unread: BTreeSet<Key>,
     /// The last write of each key, if there is an idempotency key.
     last_writes: BTreeMap<Key, LastWrite>,
 }
@@ -47,8 +48,6 @@ struct Running<'a, 'c> {
     /// `None` for a transaction.
     key: Option<Key>,
     is_write: bool,
-    /// 1 for a put, otherwise [`PUTS_PER_KEY`].
-    weight: usize,
     progress: Progress<'a, 'c>,
     _permit: Option<Permit>,
     /// The later operations on the key, with their indexes.
@@ -74,9 +73,9 @@ impl<'a: 'c, 'c, I: ExactSizeIterator<Item = Operation>> Execution<'a, 'c, I> {
             caller,
             idempotency_key,
             running: Vec::with_capacity(operations.len().min(BATCH_CONCURRENCY)),
-            weight: 0,
             drops_gets: false,
-            unstarted: operations.enumerate(),
+            unread: BTreeSet::new(),
+            unstarted: operations.enumerate().peekable(),
             last_writes: BTreeMap::new(),
         }
     }
@@ -102,21 +101,26 @@ impl<'a: 'c, 'c, I: ExactSizeIterator<Item = Operation>> Execution<'a, 'c, I> {
             {
                 last.refusal = reply.result.as_ref().err().and_then(|error| refusal_after(error, self.service));
             }
-            self.drops_gets |= on_reply(running.index, reply).is_break();
-            self.weight -= running.weight;
+            if on_reply(running.index, reply).is_break() {
+                self.drops_gets = true;
+                self.unread.extend(running.key.take().filter(|_| !running.is_write));
+            }
             let mut waiting = self.running.swap_remove(position).waiting;
-            if let Some((index, operation)) = from_fn(|| waiting.pop_front()).find(|(_, next)| self.is_wanted(next)) {
+            if let Some((index, operation)) = from_fn(|| waiting.pop_front()).find(|(_, next)| !self.drops(next)) {
                 self.start(index, operation, waiting);
             }
         }
     }
 
-    /// Starts operations until [`BATCH_CONCURRENCY`] keys are in progress.
+    /// Starts operations, in order, for as long as there is room for the next one.
     fn start_unstarted(&mut self) {
-        while self.weight < BATCH_CONCURRENCY * PUTS_PER_KEY
-            && let Some((index, operation)) = self.unstarted.next()
-        {
-            if !self.is_wanted(&operation) {
+        while let Some((index, operation)) = self.unstarted.next_if(|(_, next)| {
+            self.running.len() < BATCH_CONCURRENCY
+                || (matches!(next, Operation::Write(_, Write::Put(..)))
+                    && self.service.batch_permits().taken() < LIGHT_LOAD_OPERATIONS
+                    && self.running.len() < LIGHT_LOAD_OPERATIONS)
+        }) {
+            if self.drops(&operation) {
                 continue;
             }
             let has_same_key =
@@ -128,14 +132,19 @@ impl<'a: 'c, 'c, I: ExactSizeIterator<Item = Operation>> Execution<'a, 'c, I> {
         }
     }
 
-    fn is_wanted(&self, operation: &Operation) -> bool {
-        !(self.drops_gets && matches!(operation, Operation::Get(_)))
+    fn drops(&mut self, operation: &Operation) -> bool {
+        match operation {
+            Operation::Get(get) if self.drops_gets => {
+                self.unread.insert(get.key.clone());
+                true
+            }
+            Operation::Write(write, _) => self.unread.contains(&write.key),
+            Operation::Get(_) | Operation::Transaction(_) => false,
+        }
     }
 
     fn start(&mut self, index: usize, operation: Operation, waiting: VecDeque<(usize, Operation)>) {
         let is_write = matches!(operation, Operation::Write(..));
-        let weight = if matches!(operation, Operation::Write(_, Write::Put(..))) { 1 } else { PUTS_PER_KEY };
-        self.weight += weight;
         let key = operation.key().cloned();
         // Unlike `try_acquire`, this does not overtake the operations that are waiting.
         let permit = self.service.batch_permits().acquire(1).now_or_never();
@@ -144,7 +153,7 @@ impl<'a: 'c, 'c, I: ExactSizeIterator<Item = Operation>> Execution<'a, 'c, I> {
             Ok(idempotency_key) if permit.is_none() => self.start_with_permit(operation, idempotency_key),
             Ok(idempotency_key) => Progress::start(self.service, self.caller, operation, idempotency_key),
         };
-        self.running.push(Running { index, key, is_write, weight, progress, _permit: permit, waiting });
+        self.running.push(Running { index, key, is_write, progress, _permit: permit, waiting });
     }
 
     /// Starts an operation once the other batches of the node leave room for it.

@@ -161,7 +161,8 @@ impl KeyValueService {
     /// run in order, and different keys run concurrently. An `idempotency_key` makes the writes safe to repeat.
     ///
     /// `on_reply` gets the index and the reply of each operation as soon as it ends, so that it can drop values that
-    /// exceed a memory budget. Once it returns `Break`, the gets that have not started are dropped without a reply.
+    /// exceed a memory budget. It then returns `Break`. The gets that have not started are dropped without a reply, and so
+    /// are the later writes of the keys that remain unread.
     pub async fn execute<'a>(
         &'a self,
         caller: &Caller,

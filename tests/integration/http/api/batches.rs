@@ -124,18 +124,39 @@ fn values_beyond_the_response_limit_get_503() {
 }
 
 #[test]
-fn full_response_reads_no_further_values_but_runs_the_writes() {
+fn full_response_reads_no_further_values_but_runs_the_writes_of_other_keys() {
     with_limits(HttpLimits { max_value_bytes: VALUE_LIMIT, ..HttpLimits::default() }, VALUE_LIMIT, async |api| {
         api.put("/kv/large", &"x".repeat(MAX_INLINE_VALUE_BYTES)).await;
         let mut ops = vec![json!({"op": "get", "key": "large"}); MAX_BATCH_OPERATIONS - 1];
-        ops.push(json!({"op": "put", "key": "large", "value": "small"}));
+        ops.push(json!({"op": "put", "key": "other", "value": "small"}));
         let before = api.commands();
         let response = api.send(Request::raw(Method::POST, "/batch").body(json!({"ops": ops}).to_string())).await;
         let results = response.json().unwrap()["results"].as_array().unwrap().clone();
         let fitting = MAX_BATCH_VALUE_BYTES / MAX_INLINE_VALUE_BYTES;
         let (put, gets) = results.split_last().unwrap();
         assert!(gets[fitting..].iter().all(|result| result["problem"]["limit"] == MAX_BATCH_VALUE_BYTES));
-        assert_eq!((gets.len(), &put["status"]), (MAX_BATCH_OPERATIONS - 1, &json!(204)));
+        assert_eq!((gets.len(), &put["status"]), (MAX_BATCH_OPERATIONS - 1, &json!(201)));
         assert_eq!(api.commands() - before, fitting + 2, "one get that does not fit, and the put");
+    });
+}
+
+#[test]
+fn full_response_does_not_delete_a_value_that_it_has_omitted() {
+    with_limits(HttpLimits { max_value_bytes: VALUE_LIMIT, ..HttpLimits::default() }, VALUE_LIMIT, async |api| {
+        let mut ops = Vec::new();
+        for number in 0..80 {
+            api.put(&format!("/kv/job{number}"), &"x".repeat(MAX_INLINE_VALUE_BYTES / 2)).await;
+            ops.extend(["get", "delete"].map(|op| json!({"op": op, "key": format!("job{number}")})));
+        }
+        let response = api.send(Request::raw(Method::POST, "/batch").body(json!({"ops": ops}).to_string())).await;
+        let results = response.json().unwrap()["results"].as_array().unwrap().clone();
+        let mut omitted = 0;
+        for (number, pair) in results.chunks(2).enumerate() {
+            let is_kept = api.get(&format!("/kv/job{number}")).await.status.is_success();
+            let expected = if is_kept { [503, 503] } else { [200, 204] };
+            assert_eq!([&pair[0]["status"], &pair[1]["status"]], expected);
+            omitted += usize::from(is_kept);
+        }
+        assert_eq!(omitted, 48);
     });
 }

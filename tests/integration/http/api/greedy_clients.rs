@@ -10,7 +10,7 @@ use dunlin_model::base::Key;
 use dunlin_model::policy::Policies;
 use dunlin_runtime::handle::{CoreHandle, REQUEST_QUEUE_CAPACITY};
 use dunlin_service::auth::{AnonymousAccess, Authenticator, Caller};
-use dunlin_service::kv::{GetRequest, Operation};
+use dunlin_service::kv::{GetRequest, Operation, Preconditions, ValueAttributes, Write, WriteRequest};
 use futures_util::FutureExt;
 use serde_json::json;
 use std::io::ErrorKind;
@@ -199,4 +199,25 @@ async fn concurrent_batches_leave_room_in_the_queue_for_single_requests() {
     assert_eq!(queue.len(), 1_024);
     assert!(tokio::task::unconstrained(service.get(&caller, get(0))).now_or_never().is_none());
     assert_eq!(queue.len(), 1_025);
+}
+
+#[tokio::test]
+async fn batch_starts_more_puts_at_once_only_while_the_node_has_few_in_progress() {
+    let (commands, queue) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
+    let core = CoreHandle::new(commands, watch::channel(status().into()).1, fake_view());
+    let open = Authenticator::new(&Policies::default(), AnonymousAccess::Allowed, None);
+    let service = http_state(core, open.into(), HttpLimits::default(), system_wall_clock).service;
+    let put = |number: usize| {
+        let key = Key::new(number.to_string().as_str()).unwrap();
+        let request = WriteRequest::new(key, Default::default(), Preconditions::default());
+        Operation::Write(request, Write::Put(ValueAttributes::default(), "value".into()))
+    };
+    let caller = Caller::Unrestricted;
+    let batch = |_| Box::pin(service.execute(&caller, (0..320).map(put), None, |_, _| ControlFlow::Continue(())));
+    let mut batches: Vec<_> = (0..3).map(batch).collect();
+    let submitted = batches.iter_mut().map(|batch| {
+        assert!(tokio::task::unconstrained(batch).now_or_never().is_none());
+        queue.len()
+    });
+    assert_eq!(Vec::from_iter(submitted), [128, 160, 192]);
 }
