@@ -25,6 +25,9 @@ pub(crate) async fn two_sites(harness: &mut Harness) -> Result<(), String> {
 async fn cut_and_reconnect(harness: &mut Harness, client: &Client) -> Result<(), String> {
     let zones = [0, 1].map(|zone| SITES.nodes_in(zone));
     let [east, west] = zones.each_ref().map(Vec::as_slice);
+    // With authentication on, a zone without a majority serves only the keys for which an admin has chosen this.
+    let settings = r#"{"r": "local_quorum", "w": "local_quorum"}"#;
+    send(client, 0, Request::raw(Method::PUT, "/admin/namespaces/sites/").body(settings)).await?;
     network::cut_off(harness, east)?;
     check_zones(harness, client, [east, west], "after the cut", harness.fault_duration()).await?;
     network::wait_for_detection(harness, east).await?;
