@@ -138,9 +138,7 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
         }
         count_result(service, label, result);
     }
-    let is_reuse =
-        |result: &BatchResult| result.problem.as_ref().is_some_and(|found| found.code == "idempotency_key_reused");
-    if !executed.is_empty() && executed.iter().all(is_reuse) {
+    if !executed.is_empty() && executed.iter().all(is_reuse_of_idempotency_key) {
         return Err(TransactionError::IdempotencyKeyReused.into());
     }
     let mut executed = executed.into_iter();
@@ -166,6 +164,10 @@ fn parse_batch(body: &[u8]) -> Result<Batch, Problem> {
         );
     }
     Ok(batch)
+}
+
+fn is_reuse_of_idempotency_key(result: &BatchResult) -> bool {
+    result.problem.as_ref().is_some_and(|problem| problem.code == "idempotency_key_reused")
 }
 
 fn metric_label(operation: &Operation) -> &'static str {
