@@ -69,6 +69,9 @@ pub enum BackupError {
     /// A required file was missing in every attempt.
     #[error("{0} is missing, or files were deleted faster than the backup could link them")]
     Missing(FileName),
+    /// A small file was replaced during the last attempt, and the earlier attempts failed too.
+    #[error("{0} keeps changing, so it may not match the data; retry when the cluster's settings change less often")]
+    Changing(FileName),
     /// The source cannot be read, for example because its format is unsupported.
     #[error(transparent)]
     Source(#[from] OpenError),
@@ -113,11 +116,12 @@ pub fn back_up<S: Disk, T: Disk>(
     }
     put_marker(target, &unfinished_backup_name())?;
     let small = [&[keys_name()], extra_files].concat();
-    let mut vanished = FileName(String::new());
-    for _ in 0..MAX_ATTEMPTS {
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
         match attempt(source, target, &small, link) {
-            Err(Interrupted::Vanished(name)) => vanished = name,
-            Err(Interrupted::Failed(error)) => return Err(error),
+            Err(BackupError::Missing(_) | BackupError::Changing(_)) if attempts < MAX_ATTEMPTS => {}
+            Err(error) => return Err(error),
             Ok(done) => {
                 target.remove(&unfinished_backup_name())?;
                 target.sync_dir()?;
@@ -128,20 +132,6 @@ pub fn back_up<S: Disk, T: Disk>(
             target.remove(name)?;
         }
     }
-    Err(BackupError::Missing(vanished))
-}
-
-/// The reason a backup attempt stopped.
-enum Interrupted {
-    /// This file was deleted or replaced, so the backup must start over.
-    Vanished(FileName),
-    Failed(BackupError),
-}
-
-impl<E: Into<BackupError>> From<E> for Interrupted {
-    fn from(error: E) -> Self {
-        Interrupted::Failed(error.into())
-    }
 }
 
 fn attempt<S: Disk, T: Disk>(
@@ -149,7 +139,7 @@ fn attempt<S: Disk, T: Disk>(
     target: &T,
     small: &[FileName],
     link: &mut dyn FnMut(&FileName) -> Result<Linked, DiskError>,
-) -> Result<BackupSummary, Interrupted> {
+) -> Result<BackupSummary, BackupError> {
     let SourceState { manifest, immutable, newest, small } = SourceState::take(source, small)?;
     let mut done = BackupSummary { through: manifest.durable.max(manifest.sealed.through), ..BackupSummary::default() };
     let mut to_copy = Vec::new();
@@ -159,16 +149,19 @@ fn attempt<S: Disk, T: Disk>(
             Linked::No => to_copy.push(open_source(source, name)?),
         }
     }
-    if let Some(segment) = newest {
-        let newest;
-        (newest, done.through) = open_active(source, segment, done.through)?;
-        to_copy.push(newest);
+    let active = newest.map(|segment| open_source(source, segment_name(segment))).transpose()?;
+    // A file that changed during this attempt may not match the segments. Everything slow follows this check, because a
+    // busy node replaces some of these files many times per second.
+    for (name, bytes) in &small {
+        if read_extra_file(source, name)? != *bytes {
+            return Err(BackupError::Changing(name.clone()));
+        }
+    }
+    if let Some((segment, mut active)) = newest.zip(active) {
+        done.through = limit_to_valid_records(source, segment, &mut active, done.through)?;
+        to_copy.push(active);
     }
     for (name, bytes) in &small {
-        // If the file changed during this attempt, it may not match the segments that were linked.
-        if read_extra_file(source, name)? != *bytes {
-            return Err(Interrupted::Vanished(name.clone()));
-        }
         bytes.iter().try_for_each(|bytes| write_small(target, name, bytes))?;
     }
     for OpenFile { name, file, bytes } in to_copy {
@@ -183,7 +176,7 @@ fn attempt<S: Disk, T: Disk>(
 }
 
 impl SourceState {
-    fn take<S: Disk>(source: &S, small: &[FileName]) -> Result<SourceState, Interrupted> {
+    fn take<S: Disk>(source: &S, small: &[FileName]) -> Result<SourceState, BackupError> {
         // These files are read before the manifest and again after linking. If they are unchanged, no data key that the
         // backup needs was added or removed in between.
         let mut found = Vec::new();
@@ -193,14 +186,14 @@ impl SourceState {
         let names = source.list()?;
         check_usable(&names)?;
         if names.contains(&poison_marker_name()) {
-            return Err(BackupError::Poisoned.into());
+            return Err(BackupError::Poisoned);
         }
         let manifest = match Manifest::read(source)? {
             ManifestState::Known(manifest) => *manifest,
             ManifestState::UnknownFormat(format) => {
                 return Err(OpenError::UnknownFormat { file: manifest_name().0, format }.into());
             }
-            ManifestState::Absent | ManifestState::Corrupt => return Err(BackupError::NoStore.into()),
+            ManifestState::Absent | ManifestState::Corrupt => return Err(BackupError::NoStore),
         };
         let sealed = &manifest.sealed;
         let mut immutable: Vec<FileName> =
@@ -218,7 +211,7 @@ impl SourceState {
 
 /// Returns the segments that are finished but not yet sealed. Includes those with unreadable headers, so that a restore
 /// detects the corruption.
-fn finished_tail<S: Disk>(source: &S, manifest: &Manifest) -> Result<Vec<u32>, Interrupted> {
+fn finished_tail<S: Disk>(source: &S, manifest: &Manifest) -> Result<Vec<u32>, BackupError> {
     let sealed = &manifest.sealed;
     let is_tail =
         |segment: u32| (sealed.first_tail.max(1)..=manifest.newest).contains(&segment) && sealed.get(segment).is_none();
@@ -233,7 +226,7 @@ fn finished_tail<S: Disk>(source: &S, manifest: &Manifest) -> Result<Vec<u32>, I
         // The predecessor may have been sealed, compacted and deleted since the manifest was read.
         let before = header.map_or(0, |header| header.predecessor);
         if is_tail(before) && ![segment_name(before), quarantine_name(before)].iter().any(|name| names.contains(name)) {
-            return Err(Interrupted::Vanished(segment_name(before)));
+            return Err(BackupError::Missing(segment_name(before)));
         }
         if segment != manifest.newest {
             finished.push(segment);
@@ -242,28 +235,28 @@ fn finished_tail<S: Disk>(source: &S, manifest: &Manifest) -> Result<Vec<u32>, I
     Ok(finished)
 }
 
-fn read_header<S: Disk>(source: &S, segment: u32) -> Result<Option<SegmentHeader>, Interrupted> {
+fn read_header<S: Disk>(source: &S, segment: u32) -> Result<Option<SegmentHeader>, BackupError> {
     let name = segment_name(segment);
     let file = source.open(&name).map_err(|error| or_vanished(error, &name))?;
     Ok(SegmentHeader::decode(&source.read_at(&file, 0, SEGMENT_HEADER_BYTES)?, segment).ok())
 }
 
-fn open_source<S: Disk>(source: &S, name: FileName) -> Result<OpenFile<S::File>, Interrupted> {
+fn open_source<S: Disk>(source: &S, name: FileName) -> Result<OpenFile<S::File>, BackupError> {
     let file = source.open(&name).map_err(|error| or_vanished(error, &name))?;
     let bytes = source.len(&file)?;
     Ok(OpenFile { name, file, bytes })
 }
 
-/// Opens the active segment, limited to the end of its last valid record. Also returns the last sequence number that
+/// Limits the copy of the active segment to the end of its last valid record. Returns the last sequence number that
 /// follows `before` without a gap. A batch still being written is either left out or becomes a torn tail in the backup.
-fn open_active<S: Disk>(
+fn limit_to_valid_records<S: Disk>(
     source: &S,
     segment: u32,
+    to_copy: &mut OpenFile<S::File>,
     before: Sequence,
-) -> Result<(OpenFile<S::File>, Sequence), Interrupted> {
-    let to_copy = open_source(source, segment_name(segment))?;
+) -> Result<Sequence, BackupError> {
     let header = SegmentHeader::decode(&source.read_at(&to_copy.file, 0, SEGMENT_HEADER_BYTES)?, segment);
-    let Ok(header) = header else { return Ok((to_copy, before)) };
+    let Ok(header) = header else { return Ok(before) };
     let scan = Scan::run(source, &to_copy.file, &header, to_copy.bytes.min(u64::from(u32::MAX)))?;
     // Unsynced records must not leave the node (durable-state rule): if the node lost them in a crash, it would
     // allocate their dots again.
@@ -271,9 +264,8 @@ fn open_active<S: Disk>(
     let follows = |through: Sequence, frame_ref: &FrameRef| {
         if frame_ref.sequence.0 == through.0 + 1 { frame_ref.sequence } else { through }
     };
-    let through = scan.frames.iter().fold(before, follows);
-    let bytes = FrameRef::end(&scan.frames).max(SEGMENT_HEADER_BYTES as u64);
-    Ok((OpenFile { bytes, ..to_copy }, through))
+    to_copy.bytes = FrameRef::end(&scan.frames).max(SEGMENT_HEADER_BYTES as u64);
+    Ok(scan.frames.iter().fold(before, follows))
 }
 
 /// Returns the contents to back up for `name`, or `None` if the file does not exist. A corrupt copy inside the data key
@@ -318,10 +310,10 @@ fn copy<S: Disk, T: Disk>(
     target.sync(&written)
 }
 
-fn or_vanished(error: DiskError, name: &FileName) -> Interrupted {
+fn or_vanished(error: DiskError, name: &FileName) -> BackupError {
     match error.kind {
-        DiskErrorKind::NotFound => Interrupted::Vanished(name.clone()),
-        _ => Interrupted::Failed(error.into()),
+        DiskErrorKind::NotFound => BackupError::Missing(name.clone()),
+        _ => error.into(),
     }
 }
 
@@ -530,6 +522,21 @@ mod tests {
         };
         back_up(&*disk, &target, &[extra_file()], &mut link).unwrap();
         assert_eq!(read_small(&target, &name).unwrap().unwrap(), b"another");
+    }
+
+    #[test]
+    fn extra_file_that_changes_in_every_attempt_is_not_reported_as_missing() {
+        let (disk, _) = source();
+        let mut calls = 0_u32;
+        write_small(&*disk, &extra_file(), b"").unwrap();
+        let mut link = |_: &FileName| {
+            calls += 1;
+            disk.remove(&extra_file())?;
+            write_small(&*disk, &extra_file(), &calls.to_le_bytes())?;
+            Ok(Linked::No)
+        };
+        let refused = back_up(&*disk, &MemoryDisk::default(), &[extra_file()], &mut link).unwrap_err();
+        assert_eq!(refused, BackupError::Changing(extra_file()));
     }
 
     #[test]
