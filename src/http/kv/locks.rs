@@ -4,6 +4,7 @@ use super::batch::decode;
 use super::explain;
 use super::parameters::{ACQUIRE_LOCK, LOCK};
 use super::query::{KeyQuery, duration_ms, lifetime_ms};
+use crate::protocol::body::confirm_caller;
 use crate::protocol::endpoint::Endpoint;
 use crate::protocol::path;
 use crate::protocol::problem::Problem;
@@ -42,6 +43,10 @@ pub(super) async fn acquire_lock(request: ApiRequest) -> Result<Response, Proble
     let after_wait = if keep_place { AfterWait::KeepPlace } else { AfterWait::Leave };
     let (lock, trace) = lock(&request, &ACQUIRE_LOCK, key, key_b64, holder)?;
     let lease = Box::pin(lock.acquire(ttl_ms, wait, after_wait, request.state.interrupted())).await;
+    // A revocation interrupts the wait too.
+    if matches!(lease, Err(LockError::Interrupted)) {
+        confirm_caller(&request.state.service)?;
+    }
     Ok(explained(lease.map(granted).map_err(problem), &trace, &request))
 }
 

@@ -109,6 +109,23 @@ fn revocation_ends_stalled_uploads_downloads_watches_and_transactions() {
 }
 
 #[test]
+fn revoked_waiter_for_a_lock_gets_401() {
+    let (_cluster, root) = start(&[]);
+    let eve = root.other();
+    expect(200, root.send(post("/locks/acquire", &json!({"key": "strong/lock", "holder": "root", "ttl": "1h"}))));
+    let body = json!({"key": "strong/lock", "holder": "eve", "wait": "60s"}).to_string();
+    let mut waiter = eve.open("POST", "/locks/acquire", body.len());
+    assert_eq!(status(&mut waiter), 100);
+    waiter.get_mut().write_all(body.as_bytes()).unwrap();
+    wait_for("the waiter to join the queue", || {
+        let listed = root.send(Request::raw(Method::GET, "/kv?prefix=strong/lock")).json().unwrap();
+        listed.to_string().contains("dunlin-queue").then_some(())
+    });
+    root.revoke(&eve);
+    assert_eq!(status(&mut waiter), 401);
+}
+
+#[test]
 fn user_who_exhausts_transactions_leaves_a_share_for_others() {
     let (_cluster, bob) = start(&[]);
     let eve = bob.other();
