@@ -32,7 +32,7 @@ export function sessionStore<Store extends object>(
   class DunlinStore extends Base {
     override createSession(request: object, data: object): Session {
       const session = super.createSession(request, data);
-      sessions.loaded(session);
+      sessions.loaded(session, data);
       return session;
     }
     get(id: string, callback: Callback<Session | null>): void {

@@ -20,14 +20,23 @@ const OUTDATED = new Error("the session has ended, or has another lifetime");
 type Lifetime = number | null | undefined;
 export type Session = { cookie?: { expires?: Date | string | null; originalMaxAge?: Lifetime } };
 
+/** A session at the time `at`, when a request read or wrote it. */
+interface Stored {
+  at: number;
+  lifetime: Lifetime;
+  expiresAt: number;
+}
+
 export class Sessions {
   readonly #db: Dunlin;
   readonly #prefix: string;
   readonly #markers: string;
   readonly #ttl: number;
   readonly #order = new KeyOrder();
-  /** The sessions of requests that have been read or written, with that time and their lifetime then. */
-  readonly #stored = new WeakMap<Session, { at: number; lifetime: Lifetime }>();
+  /** The sessions of requests that have been read or written. */
+  readonly #stored = new WeakMap<Session, Stored>();
+  /** When the keys expire whose values `get` has returned. */
+  readonly #keyExpiries = new WeakMap<object, number>();
 
   constructor(db: Dunlin, prefix: string, ttl: number) {
     this.#db = db;
@@ -36,8 +45,10 @@ export class Sessions {
     this.#ttl = ttl;
   }
 
-  loaded(session: Session): void {
-    this.#stored.set(session, { at: Date.now(), lifetime: session.cookie?.originalMaxAge });
+  /** Records that a request has created `session` from `data`, a result of `get`. */
+  loaded(session: Session, data: object): void {
+    const expiresAt = Math.min(this.#keyExpiries.get(data) ?? 0, cookieExpiry(session));
+    this.#stored.set(session, { at: Date.now(), lifetime: session.cookie?.originalMaxAge, expiresAt });
   }
 
   get(id: string): Promise<Session | null> {
@@ -45,12 +56,14 @@ export class Sessions {
   }
 
   async #read(key: string): Promise<Session | null> {
-    try {
-      return unlessExpired((await this.#db.get<Session>(key))?.value);
-    } catch (error) {
-      if ((error as DunlinError).code !== "siblings") throw error;
-      return unlessExpired((await this.#db.siblings<Session>(key)).siblings[0]?.value);
-    }
+    const version = await this.#db.get<Session>(key).catch(async (error) => {
+      if (error.code !== "siblings") throw error;
+      return (await this.#db.siblings<Session>(key)).siblings[0];
+    });
+    // A key lives for at least a millisecond, and by the clock of the cluster.
+    if (!version?.value || cookieExpiry(version.value) <= Date.now()) return null;
+    this.#keyExpiries.set(version.value, version.expiresAt?.getTime() ?? Infinity);
+    return version.value;
   }
 
   async set(id: string, session: Session): Promise<void> {
@@ -59,21 +72,25 @@ export class Sessions {
       const key = await storedKey(this.#prefix, id);
       const write = (ifMatch: "*" | null): Promise<boolean> =>
         succeeds(this.#db.set(key, value, { ttl: this.#ttlOf(value), ifMatch }), "precondition_failed");
-      const since = this.#stored.get(session)?.at;
-      if (since !== undefined && !(await write("*"))) {
-        if (await this.#isDestroyed(id, since)) return;
+      const stored = this.#stored.get(session);
+      const at = Date.now();
+      if (stored && !(await write("*"))) {
+        if (await this.#isDestroyed(id, stored)) return;
         if (!(await write(null))) await write("*");
         // A logout writes its marker first, so either its delete follows this write, or this read finds the marker.
-        if (await this.#isDestroyed(id, since)) return this.#delete(key);
+        if (await this.#isDestroyed(id, stored)) return this.#delete(key);
       }
-      if (since === undefined && !(await write(null))) await write("*");
+      if (!stored && !(await write(null))) await write("*");
       // Other objects belong to no request that a logout could have overtaken.
-      if ("req" in session) this.#stored.set(session, { at: Date.now(), lifetime: value.cookie?.originalMaxAge });
+      if (!("req" in session)) return;
+      this.#stored.set(session, { at, lifetime: value.cookie?.originalMaxAge, expiresAt: at + this.#ttlOf(value) });
     });
   }
 
-  /** Returns whether a session that was stored at the time `since` has been destroyed or cleared. */
-  async #isDestroyed(id: string, since: number): Promise<boolean> {
+  /** Returns whether a session whose key is gone has been destroyed or cleared, and has not just expired. */
+  async #isDestroyed(id: string, { at: since, expiresAt }: Stored): Promise<boolean> {
+    // This needs no marker, which a full namespace may have refused, and which a `clear` in progress wrote too early.
+    if (Date.now() < expiresAt) return true;
     if (Date.now() - since >= MARKER_TTL_MS) {
       throw new DunlinError("not_found", "the session was loaded over a day ago and has ended: regenerate it");
     }
@@ -127,6 +144,8 @@ export class Sessions {
       for await (const keys of this.#keys()) {
         deleted += (await this.#db.writeAll(keys.map((key) => ({ op: "delete", key })))).filter(Boolean).length;
       }
+      // Requests of other processes have loaded sessions meanwhile.
+      await this.#mark(this.#markers);
       return deleted;
     });
   }
@@ -168,7 +187,7 @@ export class Sessions {
     yield keys;
   }
 
-  /** A logout must work in a full namespace, where no request can bring the session back either. */
+  /** A logout must work in a full namespace. */
   async #mark(key: string): Promise<void> {
     try {
       await this.#db.update(key, Date.now, { ttl: MARKER_TTL_MS, merge: ([newest]) => newest });
@@ -187,10 +206,8 @@ export class Sessions {
   }
 }
 
-/** A key lives for at least a millisecond, and by the clock of the cluster. */
-function unlessExpired(session?: Session): Session | null {
-  const expires = session?.cookie?.expires;
-  return !session || (expires && new Date(expires).getTime() <= Date.now()) ? null : session;
+function cookieExpiry({ cookie }: Session): number {
+  return cookie?.expires ? new Date(cookie.expires).getTime() : Infinity;
 }
 
 /** Returns `false` instead of an error with this code. */
