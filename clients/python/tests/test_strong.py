@@ -401,8 +401,9 @@ def test_synchronous_lock_and_transaction_refuse_a_coroutine_function(db: Client
         with pytest.raises(TypeError, match="the function"):
             protect(view)
     assert db.lock(key, ttl=60)(listed_lock)(db, key)
-    with pytest.raises(errors.KeyIsLock, match="is a held lock"):
-        db.lock(key, ttl=60)(db.get)(key)
+    for read in (db.get, db.head):
+        with pytest.raises(errors.KeyIsLock, match="is a held lock"):
+            db.lock(key, ttl=60)(read)(key)
 
 
 def test_write_after_the_rollback_of_its_block_is_refused(db: Client, key: str) -> None:

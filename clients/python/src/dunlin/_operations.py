@@ -67,6 +67,7 @@ from .values import (
     Written,
     key_bytes,
     key_text,
+    shown_key,
 )
 
 ENVELOPE = "application/vnd.dunlin.siblings+json"
@@ -254,7 +255,10 @@ class Operations:
 
     def head(self, key: str | bytes) -> Steps[Head]:
         """Reads a key's context and metadata."""
-        newest = yield from self.send("HEAD", path_of(key), {"resolve": "newest"}, results=READ_STATUSES)
+        newest = yield from self.send("HEAD", path_of(key), {"resolve": "newest"}, results=READ_STATUSES | {422})
+        if newest.status == 422:
+            # The response to a HEAD has no error code.
+            raise errors.from_answer(422, {"code": "key_is_lock", "detail": f"{shown_key(key)} is a held lock"})
         if newest.status == 404:
             return Head(key_text(key), context_of(newest), 0, _is_absent=True)
         siblings = int(newest.headers.get("dunlin-siblings", "1"))
