@@ -11,6 +11,7 @@ const session = require("express-session");
 
 const db = new Dunlin(process.env.DUNLIN_URL);
 const down = new Dunlin("http://127.0.0.1:1", { retryFor: 0 });
+const HOUR = 3_600_000;
 const cookie = (ms) => ({ originalMaxAge: 60_000, expires: new Date(Date.UTC(2100, 0) + ms) });
 
 /** Runs `steps` with both stores, and compares the results that they record. */
@@ -53,20 +54,50 @@ for (const prefix of ["sessions/", "strong/sessions/"]) {
     });
   });
 
-  test(`a session under ${prefix} that expires during its request is saved, unless it was also ended`, async () => {
+  test(`a session under ${prefix} that expires during its request is saved, unless it was also ended`, async (context) => {
     const store = promised(sessionStore(session, db, { prefix: `${prefix}late/` }));
     const endings = { expired: () => {}, destroyed: store.destroy, cleared: () => store.clear() };
     for (const [id, end] of Object.entries(endings)) {
       await store.set(id, { cookie: cookie(0) });
+      await db.touch(`${prefix}late/${id}`, HOUR);
       const running = await store.load(id);
       await db.touch(`${prefix}late/${id}`, 1);
       while (await store.get(id));
+      const later = context.mock.method(Date, "now", () => new Date().getTime() + 2 * HOUR);
       await end(id);
       await store.set(id, Object.assign(running, { cart: "tea" }));
       assert.equal((await store.get(id))?.cart, id === "expired" ? "tea" : undefined, id);
+      later.mock.restore();
     }
   });
+
+  test(`a session under ${prefix} stays ended if its logout could not write a marker`, async () => {
+    const store = promised(sessionStore(session, db, { prefix: `${prefix}unmarked/` }));
+    await store.set("ada", { cookie: cookie(0) });
+    const running = await store.load("ada");
+    await db.delete(`${prefix}unmarked/ada`);
+    await store.set("ada", Object.assign(running, { cart: "tea" }));
+    assert.equal(await store.get("ada"), null);
+  });
 }
+
+test("a batch does not delete a value that was too large for its get", async () => {
+  await db.set("large/job", "x".repeat(2 << 20));
+  const pop = ["get", "delete"].map((op) => ({ op, key: "large/job" }));
+  await assert.rejects(db.batch(pop), { code: "values_skipped" });
+  assert.equal((await db.get("large/job")).value.length, 2 << 20);
+});
+
+test("Keyv deletes all keys when the quota for idempotency records runs out", async () => {
+  await db.setNamespace("small/", { max_bytes: 200_000 });
+  const store = new KeyvDunlin(db, { prefix: "small/" });
+  const keys = Array.from({ length: 1000 }, (_, number) => `key${number}`);
+  for (let round = 0; round < 3; round++) {
+    await store.setMany(keys.map((key) => ({ key, value: "x" })));
+    await store.deleteMany(keys);
+    assert.equal(await db.count({ prefix: "small/" }), 0);
+  }
+});
 
 test("a rate limit counts as in memory", async () => {
   await compare([new RateLimitStore(db, "strong/limit/"), new MemoryStore()], async (store, see) => {

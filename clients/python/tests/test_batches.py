@@ -38,6 +38,14 @@ def test_batch_over_a_quota_raises_unless_it_returns_exceptions(cluster, key):
         assert {type(result) for result in admin.batch(puts, return_exceptions=True)} == {errors.QuotaExceeded}
 
 
+def test_batch_does_not_delete_a_value_that_was_too_large_for_its_get(cluster, key):
+    with Client(cluster.urls[0]) as db:
+        db.put(key, bytes(2 << 20))
+        with pytest.raises(errors.ValuesSkipped):
+            db.batch([Get(key), Delete(key)])
+        assert db.head(key).size == 2 << 20
+
+
 def test_only_refused_operations_are_repeated(connect, cluster, key):
     sent = []
     with scripted(cluster, [[204, 503, 504]], sent) as front:

@@ -1,5 +1,5 @@
 import { BATCH_CONCURRENCY, type Result } from "./combiner.js";
-import { errorOf, OutcomeUnknownError, type Schemas } from "./errors.js";
+import { DunlinError, errorOf, OutcomeUnknownError, type Problem, type Schemas } from "./errors.js";
 import type { Reply } from "./http.js";
 import { stringify } from "./json.js";
 import type { BatchOptions } from "./options.js";
@@ -32,7 +32,14 @@ export async function batch(
   const items = operations.map((operation) => itemOf(operation, fieldsOf(operation)));
   let maxReads = MAX_OPERATIONS;
   let hasWritten = false;
+  const unread = new Set<string>();
   for (const stage of stages(items)) {
+    const lost = stage.find(({ operation: { op, key } }) => (op === "set" || op === "delete") && unread.has(key));
+    if (lost) {
+      const message = `the batch would destroy ${lost.operation.key} unread, because it is above 1 MiB: use get()`;
+      const error = new DunlinError("values_skipped", message);
+      throw hasWritten ? partlyApplied(error) : error;
+    }
     const pending = stage.reverse();
     while (pending.length > 0) {
       const part = take(pending, maxReads);
@@ -54,7 +61,10 @@ export async function batch(
         })
         .catch((error) => Promise.reject(hasWritten ? partlyApplied(error) : error));
       hasWritten ||= writes;
-      for (const [index, item] of part.entries()) item.result = results[index];
+      for (const [index, item] of part.entries()) {
+        item.result = results[index];
+        if (item.operation.op === "get" && item.result.truncated) unread.add(item.operation.key);
+      }
       const omitted = part.filter(({ operation, result }) => isOmitted(operation, result!));
       const served = sent.filter(({ op }) => op === "get").length - omitted.length;
       if (omitted.length > 0) maxReads = Math.max(served, 1);
@@ -70,29 +80,46 @@ export async function batch(
  * deletes and writes of strong keys have an idempotency key, so they continue at another node after a lost response.
  */
 export async function writeAll(transport: Transport, operations: Operation[]): Promise<boolean[]> {
-  const pending = operations
-    .map((operation) => itemOf(operation, { ...fieldsOf(operation), ...(operation.op === "delete" && IF_PRESENT) }))
-    .reverse();
-  const written: boolean[] = [];
-  while (pending.length > 0) {
-    const part = take(pending, 0);
+  const items = operations.map((operation) =>
+    itemOf(operation, { ...fieldsOf(operation), ...(operation.op === "delete" && IF_PRESENT) }),
+  );
+  const pending = [...items].reverse();
+  const send = async (part: Item[], idempotency?: "automatic"): Promise<void> => {
     const sent = part.map(({ operation }) => operation);
-    let isPlain = true;
-    for (const { op, key } of sent) isPlain &&= op === "set" && !(await transport.isStrong(pathOf(key)));
+    const isExpected = (problem: Problem): boolean => problem.code === "precondition_failed" || refusesKey(problem);
     const results = await transport
       .send({
         method: "POST",
         path: "/batch",
         body: `{"ops":[${part.map(({ json }) => json).join()}]}`,
         effect: "write",
-        idempotency: isPlain ? undefined : "automatic",
+        idempotency,
         rounds: Math.ceil(part.length / BATCH_CONCURRENCY),
-        read: (reply) => readResults(reply, sent, "precondition_failed"),
+        read: (reply) => readResults(reply, sent, isExpected),
       })
-      .catch((error) => Promise.reject(written.includes(true) ? partlyApplied(error) : error));
-    for (const { problem } of results) written.push(!problem);
+      .catch((error) => Promise.reject(items.some(isWritten) ? partlyApplied(error) : error));
+    for (const [index, item] of part.entries()) item.result = results[index];
+  };
+  while (pending.length > 0) {
+    const part = take(pending, 0);
+    let isPlain = true;
+    for (const { operation } of part) {
+      isPlain &&= operation.op === "set" && !(await transport.isStrong(pathOf(operation.key)));
+    }
+    await send(part, isPlain ? undefined : "automatic");
+    // The quota for idempotency records can run out within a batch.
+    const refused = part.filter(({ result }) => refusesKey(result?.problem));
+    if (refused.length > 0) await send(refused);
   }
-  return written;
+  return items.map(isWritten);
+}
+
+function refusesKey(problem?: Problem): boolean {
+  return problem?.parameter === "Idempotency-Key";
+}
+
+function isWritten({ result }: Item): boolean {
+  return result !== undefined && !result.problem;
 }
 
 function itemOf(operation: Operation, fields: object): Item {
@@ -137,7 +164,7 @@ function isOmitted({ op }: Operation, { problem }: Result): boolean {
  * Throws the first failure. The transport may then repeat the batch, unless one of its writes may have been applied.
  * A read that did not fit into the response is a failure only if no other operation has a result.
  */
-export function readResults(reply: Reply, operations: Operation[], expectedCode?: string): Result[] {
+export function readResults(reply: Reply, operations: Operation[], accepts?: (problem: Problem) => boolean): Result[] {
   const { results } = readJson<Pick<Schemas["TxnResults"], "results">>(reply);
   const hasProgress = results.some((result, index) => !isOmitted(operations[index], result));
   let failure;
@@ -146,7 +173,7 @@ export function readResults(reply: Reply, operations: Operation[], expectedCode?
     const { status, problem } = result;
     const isRead = operations[index].op === "get";
     const isExpected = (isRead && status === 404) || (hasProgress && isOmitted(operations[index], result));
-    if (problem && !isExpected && problem.code !== expectedCode) failure ??= errorOf(problem);
+    if (problem && !isExpected && !accepts?.(problem)) failure ??= errorOf(problem);
     if (!isRead && (!problem || isOutcomeUnknown(status))) mayHaveWritten = true;
   }
   if (!failure) return results;

@@ -72,9 +72,10 @@ pub enum TransactionError {
         shortened_key(.0.as_bytes())
     )]
     Siblings(KeyPrefix),
-    /// A [`super::Comparison::Where`] names a value that queries cannot examine.
+    /// A [`super::Comparison::Where`] names a value that queries cannot examine, or a write would destroy a value that
+    /// was too large for the result of an earlier get.
     #[error(
-        "the conditions cannot examine the value of \"{}\", because it is above 1 MiB, compressed or invalid JSON; nothing was written",
+        "this request cannot examine or return the value of \"{}\", because it is above 1 MiB, compressed or invalid JSON; nothing was written",
         shortened_key(.0.as_bytes())
     )]
     Opaque(KeyPrefix),

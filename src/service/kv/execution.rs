@@ -7,7 +7,7 @@ use super::request::{Operation, Write};
 use super::response::{Reply, Response};
 use crate::auth::Caller;
 use dunlin_core::replication::{Failure, IdempotencyKey, TransactionError};
-use dunlin_model::base::Key;
+use dunlin_model::base::{Key, KeyPrefix};
 use dunlin_runtime::fairness::Permit;
 use futures_util::FutureExt;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -38,6 +38,8 @@ pub(super) struct Execution<'a, 'c, I: Iterator> {
     drops_gets: bool,
     /// The keys of the gets for which it had no room. Their later writes would change what a repeat of the get finds.
     unread: BTreeSet<Key>,
+    /// The keys whose values were too large for the result of a get. A later put or delete would destroy them unread.
+    truncated: BTreeSet<Key>,
     /// The last write of each key, if there is an idempotency key.
     last_writes: BTreeMap<Key, LastWrite>,
 }
@@ -75,6 +77,7 @@ impl<'a: 'c, 'c, I: ExactSizeIterator<Item = Operation>> Execution<'a, 'c, I> {
             running: Vec::with_capacity(operations.len().min(BATCH_CONCURRENCY)),
             drops_gets: false,
             unread: BTreeSet::new(),
+            truncated: BTreeSet::new(),
             unstarted: operations.enumerate().peekable(),
             last_writes: BTreeMap::new(),
         }
@@ -100,6 +103,12 @@ impl<'a: 'c, 'c, I: ExactSizeIterator<Item = Operation>> Execution<'a, 'c, I> {
                 && let Some(last) = running.key.as_ref().and_then(|key| self.last_writes.get_mut(key))
             {
                 last.refusal = reply.result.as_ref().err().and_then(|error| refusal_after(error, self.service));
+            }
+            if !running.is_write
+                && let Ok(Response::Read(read)) = &reply.result
+                && read.exceeds_inline_size()
+            {
+                self.truncated.insert(read.key.clone());
             }
             if on_reply(running.index, reply).is_break() {
                 self.drops_gets = true;
@@ -148,12 +157,22 @@ impl<'a: 'c, 'c, I: ExactSizeIterator<Item = Operation>> Execution<'a, 'c, I> {
         let key = operation.key().cloned();
         // Unlike `try_acquire`, this does not overtake the operations that are waiting.
         let permit = self.service.batch_permits().acquire(1).now_or_never();
-        let progress = match self.next_idempotency_key(&operation) {
+        let progress = match self.check_not_truncated(&operation).and_then(|()| self.next_idempotency_key(&operation)) {
             Err(refusal) => Progress::refused(refusal),
             Ok(idempotency_key) if permit.is_none() => self.start_with_permit(operation, idempotency_key),
             Ok(idempotency_key) => Progress::start(self.service, self.caller, operation, idempotency_key),
         };
         self.running.push(Running { index, key, is_write, progress, _permit: permit, waiting });
+    }
+
+    fn check_not_truncated(&self, operation: &Operation) -> Result<(), ServiceError> {
+        match operation {
+            Operation::Write(request, Write::Put(..) | Write::Delete) if self.truncated.contains(&request.key) => {
+                let error = TransactionError::Opaque(KeyPrefix::new(request.key.as_bytes()));
+                Err(failed(error.into(), self.service.core(), None))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Starts an operation once the other batches of the node leave room for it.

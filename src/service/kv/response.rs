@@ -6,6 +6,7 @@ use super::request::Selection;
 use crate::auth::TokenSecrets;
 use dunlin_api::Consistency;
 use dunlin_core::replication::{Explanation, KeyView, Sibling, WriteResult};
+use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{Key, WallTime};
 use dunlin_model::causal::{Actor, Token, TokenSecret, WriteMode};
 use std::fmt;
@@ -200,6 +201,13 @@ impl ReadResponse<'_> {
     /// Returns the revision of a strong key's value, unless the value is absent or not committed.
     pub fn revision(&self) -> Option<u64> {
         self.view.values.first()?.revision().filter(|_| self.consistency == Consistency::Strong)
+    }
+
+    /// Returns whether the result of a batch lacks some of the selected values because of their size.
+    pub(super) fn exceeds_inline_size(&self) -> bool {
+        let shown = || self.selected().iter().take(if self.view.newest_wins { 1 } else { usize::MAX });
+        shown().any(|sibling| sibling.content.is_chunked())
+            || shown().map(|sibling| sibling.content.value.len()).sum::<usize>() > MAX_INLINE_VALUE_BYTES
     }
 
     /// Returns the selected siblings, newest first.

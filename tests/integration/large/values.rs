@@ -20,6 +20,7 @@ fn large_values_work_like_small_ones_and_leave_nothing_behind() {
         ranges_and_conditions(&cluster, key);
     }
     json_responses_omit_the_value(&cluster);
+    omitted_value_is_not_deleted(&cluster);
     siblings(&cluster);
     size_limits(&cluster);
     broken_put_keeps_the_old_value(&cluster);
@@ -62,6 +63,16 @@ fn ranges_and_conditions(cluster: &Cluster, key: &str) {
     expect(204, send(with_header(put(key, next.clone()), "if-match", etag)));
     expect_problem(412, "precondition_failed", send(with_header(put(key, value), "if-match", etag)));
     expect_bytes(200, &next, send(with_header(range("bytes=5-"), "if-range", etag)));
+}
+
+fn omitted_value_is_not_deleted(cluster: &Cluster) {
+    let pop = |key: &str| json!([{"op": "get", "key": key}, {"op": "delete", "key": key}]);
+    expect_problem(422, "values_skipped", cluster.send(post("/txn", &json!({"then": pop("strong/key")}))));
+    for key in ["eventual", "strong/key"] {
+        let batch = expect(200, cluster.send(post("/batch", &json!({"ops": pop(key)})))).json().unwrap();
+        assert_eq!(batch["results"][1]["problem"]["code"], "values_skipped", "{batch}");
+        expect(200, cluster.send(get(key)));
+    }
 }
 
 fn json_responses_omit_the_value(cluster: &Cluster) {

@@ -13,7 +13,7 @@ from ._batches import BATCH_CONCURRENCY, Parts
 from ._delivery import INITIAL_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS, Steps, final_error, is_quorum_of_strong_key
 from ._process import RANDOM
 from ._translation import batch_item_of, result_of
-from .values import Delete, Entry, Get, Operation, Put, Result, Touch, key_bytes
+from .values import Delete, Entry, Get, Operation, Put, Result, Touch, key_bytes, shown_key
 
 if TYPE_CHECKING:
     from ._operations import Operations
@@ -31,6 +31,8 @@ class BatchCall:
         self._results: dict[int, Result] = {}
         self._in_doubt: set[int] = set()
         """The writes of which an attempt may have been applied."""
+        self._unread: set[str] = set()
+        """The encoded keys whose values were too large for the result of a get."""
         self._may_retry = sender.retries_operations and not self._is_in_transaction
 
     def run(self) -> Steps[list[Result]]:
@@ -58,7 +60,8 @@ class BatchCall:
         parts = Parts(self._items)
         for part in parts:
             started = time.monotonic()
-            size = yield from self._send(self._sender, part)
+            sendable = [index for index in part if not self._refuse_loss(index)]
+            size = (yield from self._send(self._sender, sendable)) if sendable else 0
             omitted = {index for index in part if self._is_omitted_read(index)}
             if not parts.answered(part, sorted(omitted), size):
                 omitted.clear()
@@ -66,6 +69,15 @@ class BatchCall:
             yield from self._retry(ended, started + self._sender.options.retry_for)
             if self._stops_at_failure:
                 _raise_first_failure([self._results[index] for index in ended])
+
+    def _refuse_loss(self, index: int) -> bool:
+        """Fails a write that would destroy an unread value, as a node does within a request. Returns whether it has."""
+        operation = self._operations[index]
+        if not isinstance(operation, Put | Delete) or self._items[index]["key_b64"] not in self._unread:
+            return False
+        detail = f"the batch would destroy {shown_key(operation.key)} unread, because it is above 1 MiB: use get()"
+        self._results[index] = errors.from_answer(422, {"code": "values_skipped", "detail": detail})
+        return True
 
     def _retry(self, part: Sequence[int], last_start: float) -> Steps[None]:
         """Repeats the operations that a single call would repeat. Once that has failed, later parts get one attempt."""
@@ -139,6 +151,8 @@ class BatchCall:
                 if isinstance(result, errors.OutcomeUnknown):
                     self._in_doubt.add(index)
                 result = final_error(result, index in self._in_doubt)
+            if isinstance(operations[index], Get) and isinstance(result, Entry) and result.omitted:
+                self._unread.add(self._items[index]["key_b64"])
             self._results[index] = result
         return len(response.body)
 

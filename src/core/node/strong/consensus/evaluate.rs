@@ -12,7 +12,7 @@ use dunlin_model::base::{HybridTime, Key, KeyPrefix, WallTime};
 use dunlin_model::causal::{COUNTER_CONTENT_TYPE, Content, Dot, DotSet, Filled, Version, Versions, WriteMode};
 use dunlin_model::policy::Namespace;
 use dunlin_model::register::{KeyChange, revision_dot, revision_of, state_of};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The values of those keys that have one.
@@ -120,9 +120,19 @@ pub(crate) fn evaluate(
     let mut changes = BTreeMap::<Key, KeyChange>::new();
     let mut results = Vec::new();
     let mut read_bytes = 0;
+    let mut unread = BTreeSet::new();
     for (key, operation) in if succeeded { &transaction.then } else { &transaction.otherwise } {
         let earlier = changes.get(key);
         let before = earlier.map_or_else(|| values.get(key).cloned(), KeyChange::version);
+        match operation {
+            KeyOperation::Get if before.as_ref().is_some_and(|version| version.content.is_chunked()) => {
+                unread.insert(key);
+            }
+            KeyOperation::Put(_) | KeyOperation::Delete if unread.contains(key) => {
+                return Err(TransactionError::Opaque(KeyPrefix::new(key.as_bytes())));
+            }
+            _ => {}
+        }
         let Some(content) = content_after(key, operation, before.as_ref(), wall)? else {
             read_bytes += before.as_ref().map_or(0, |version| version.content.value.len());
             results.push(Outcome::Read(read_result(before)));
