@@ -1,7 +1,7 @@
 //! `/admin/auth`, `/admin/users`, `/admin/tokens` and `/admin/certificates`.
 
 use crate::audit::with_change;
-use crate::protocol::endpoint::{Example, Kind, Location, Parameter};
+use crate::protocol::endpoint::{Kind, Parameter, header};
 use crate::protocol::path;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
@@ -21,13 +21,8 @@ use serde_json::{Value, json};
 /// Large enough for a user with the maximum number of grants.
 const MAX_BODY_BYTES: usize = 64 << 10;
 
-pub(super) const IF_ABSENT: Parameter = Parameter {
-    name: "If-None-Match",
-    location: Location::Header,
-    kind: Kind::OneOf(&["*"]),
-    example: Example::Value("*"),
-    description: "Fail with 412 if it exists already.",
-};
+pub(super) const IF_ABSENT: Parameter =
+    header("If-None-Match", Kind::OneOf(&["*"]), "*", "Fail with 412 if it exists already.");
 
 /// Get whether authentication is on
 #[utoipa::path(get, path = "/admin/auth", tag = "access", responses(

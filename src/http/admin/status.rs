@@ -1,6 +1,6 @@
 //! Health checks and the node's view of the cluster.
 
-use crate::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter};
+use crate::protocol::endpoint::{Endpoint, Kind, Parameter, query};
 use crate::protocol::path;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, RETRY_AFTER_SECONDS, Response};
@@ -14,13 +14,12 @@ use hyper::header::RETRY_AFTER;
 
 pub(super) const HISTORY: Endpoint = Endpoint { parameters: &[NODE], ..Endpoint::new("cluster", Role::Metrics) };
 
-const NODE: Parameter = Parameter {
-    name: "node",
-    location: Location::Query,
-    kind: Kind::Text,
-    example: Example::Value("node1"),
-    description: "The name or the id of a member. Without it, the samples of all nodes are added up.",
-};
+const NODE: Parameter = query(
+    "node",
+    Kind::Text,
+    "node1",
+    "The name or the id of a member. Without it, the samples of all nodes are added up.",
+);
 
 /// Liveness probe
 #[utoipa::path(get, path = "/livez", tag = "status", responses(

@@ -3,7 +3,7 @@
 use super::input::{CompatRequest, Input};
 use super::lock;
 use super::output::{Shape, all_pairs, key_body, large_value, respond, value_body};
-use crate::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter, Scope};
+use crate::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter, Scope, per_key};
 use crate::protocol::problem::Problem;
 use crate::protocol::response::Response;
 use crate::routing::{ApiRequest, BODY_ERRORS, KEY_ERRORS, Route};
@@ -32,16 +32,12 @@ const VALUE: Parameter = Parameter {
     ..KEY
 };
 
-const SET: Endpoint = endpoint("compat_put", Role::Write, Scope::PerKey, &[KEY, VALUE]);
-const GET: Endpoint = endpoint("compat_get", Role::Read, Scope::PerKey, &[KEY]);
-const DELETE: Endpoint = endpoint("compat_delete", Role::Write, Scope::PerKey, &[KEY]);
+const SET: Endpoint = per_key("compat_put", Role::Write, &[KEY, VALUE]);
+const GET: Endpoint = per_key("compat_get", Role::Read, &[KEY]);
+const DELETE: Endpoint = per_key("compat_delete", Role::Write, &[KEY]);
 pub(super) const LOCK: Endpoint =
     Endpoint { parameters: &[Parameter { example: Example::Value("strong/lock"), ..KEY }], ..SET };
 const GET_PAIRS: Endpoint = Endpoint { parameters: &[Parameter { location: Location::Query, ..KEY }], ..GET };
-
-const fn endpoint(operation: &'static str, role: Role, scope: Scope, parameters: &'static [Parameter]) -> Endpoint {
-    Endpoint { operation, role, scope, parameters }
-}
 
 pub(crate) fn routes() -> Vec<Route> {
     let common = [KEY_ERRORS, &[Code::ParameterInvalid, Code::TooFewReplicas, Code::OutcomeUnknown]].concat();

@@ -2,7 +2,7 @@
 
 use super::query::{KeyQuery, digits, invalid_value};
 use crate::protocol::body::confirm_caller;
-use crate::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter, Scope};
+use crate::protocol::endpoint::{Endpoint, Kind, per_key, query};
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::protocol::values::{headers_of, metadata_of};
@@ -24,11 +24,10 @@ use utoipa_axum::routes;
 const DEFAULT_LIMIT: usize = 100;
 const MAX_LIMIT: usize = 1_000;
 
-const HISTORY: Endpoint = Endpoint {
-    operation: "history",
-    role: Role::Read,
-    scope: Scope::PerKey,
-    parameters: &[
+const HISTORY: Endpoint = per_key(
+    "history",
+    Role::Read,
+    &[
         query(
             "prefix",
             Kind::Text,
@@ -48,11 +47,7 @@ const HISTORY: Endpoint = Endpoint {
         query("wait", Kind::Duration, "50ms", "If there is no change, wait this long for one: at most 10 minutes"),
         query("timeout", Kind::Duration, "10s", "Time limit for reading the page. The default is 10 seconds."),
     ],
-};
-
-const fn query(name: &'static str, kind: Kind, example: &'static str, description: &'static str) -> Parameter {
-    Parameter { name, location: Location::Query, kind, example: Example::Value(example), description }
-}
+);
 
 pub(crate) fn routes() -> Vec<Route> {
     let own = [Code::ParameterInvalid, Code::NoHistory, Code::HistoryGone, Code::NotStrong];

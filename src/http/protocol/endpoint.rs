@@ -115,6 +115,19 @@ pub(crate) const KEY: Parameter = Parameter {
     description: "1 to 1024 arbitrary bytes, percent-encoded. `/` does not need to be escaped.",
 };
 
+/// Returns an endpoint with [`Scope::PerKey`].
+pub(crate) const fn per_key(operation: &'static str, role: Role, parameters: &'static [Parameter]) -> Endpoint {
+    Endpoint { operation, role, scope: Scope::PerKey, parameters }
+}
+
+pub(crate) const fn query(name: &'static str, kind: Kind, example: &'static str, text: &'static str) -> Parameter {
+    Parameter { name, location: Location::Query, kind, example: Example::Value(example), description: text }
+}
+
+pub(crate) const fn header(name: &'static str, kind: Kind, example: &'static str, text: &'static str) -> Parameter {
+    Parameter { location: Location::Header, ..query(name, kind, example, text) }
+}
+
 /// Returns the undecoded values of the query parameter `name`, for decisions outside the handler that validates the query.
 pub(crate) fn query_values<'a>(head: &'a Parts, name: &'a str) -> impl Iterator<Item = &'a str> {
     query_pairs(head.uri.query()).filter(move |(other, _)| *other == name).map(|(_, value)| value)

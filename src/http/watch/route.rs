@@ -1,7 +1,7 @@
 //! The routes `GET /watch` and `GET /admin/changes`, and their parameters.
 
 use super::events::{EventBody, HEARTBEAT_INTERVAL};
-use crate::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter, Scope, query_values};
+use crate::protocol::endpoint::{Endpoint, Kind, Parameter, header, per_key, query, query_values};
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::routing::{ApiRequest, Route};
@@ -19,15 +19,9 @@ use hyper::header::{ACCEPT, CACHE_CONTROL, HeaderName};
 use hyper::http::request::Parts;
 use utoipa_axum::routes;
 
-const WATCH: Endpoint = Endpoint {
-    operation: "watch",
-    role: Role::Read,
-    scope: Scope::PerKey,
-    parameters: &[PREFIXES, VALUES, INITIAL, CURSOR, LAST_EVENT_ID],
-};
+const WATCH: Endpoint = per_key("watch", Role::Read, &[PREFIXES, VALUES, INITIAL, CURSOR, LAST_EVENT_ID]);
 
-const CHANGES: Endpoint =
-    Endpoint { operation: "changes", role: Role::Admin, scope: Scope::AllKeys, parameters: &[PREFIX, LAST_EVENT_ID] };
+const CHANGES: Endpoint = Endpoint { parameters: &[PREFIX, LAST_EVENT_ID], ..Endpoint::new("changes", Role::Admin) };
 
 const PREFIX: Parameter =
     query("prefix", Kind::Text, "greet", "Watch only keys with this prefix: up to 1024 bytes, form-encoded");
@@ -40,15 +34,12 @@ const CURSOR: Parameter =
     query("cursor", Kind::Text, "", "Like `Last-Event-ID`, for a new `EventSource`. The header takes precedence.");
 const VALUES: Parameter = query("values", Kind::Boolean, "true", "Include values and context tokens");
 const INITIAL: Parameter = query("initial", Kind::Boolean, "true", "Start with a `put` event for each existing key");
-const LAST_EVENT_ID: Parameter = Parameter {
-    location: Location::Header,
-    ..query(
-        "Last-Event-ID",
-        Kind::Text,
-        "",
-        "The last `id` of an earlier stream with the same prefixes, from any node. The stream resumes there and ignores `initial`.",
-    )
-};
+const LAST_EVENT_ID: Parameter = header(
+    "Last-Event-ID",
+    Kind::Text,
+    "",
+    "The last `id` of an earlier stream with the same prefixes, from any node. The stream resumes there and ignores `initial`.",
+);
 
 /// Turns off the response buffering of nginx, which would hold events back.
 const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
@@ -57,10 +48,6 @@ const EVENT_STREAM: &str = "text/event-stream";
 
 /// A stream without events, after which an `EventSource` reconnects in one second with the same `Last-Event-ID`.
 const RECONNECT: &str = ": closed: the node is not ready or is overloaded\nretry: 1000\n";
-
-const fn query(name: &'static str, kind: Kind, example: &'static str, description: &'static str) -> Parameter {
-    Parameter { name, location: Location::Query, kind, example: Example::Value(example), description }
-}
 
 pub(crate) fn routes() -> Vec<Route> {
     [Route::new(WATCH, routes!(watch_keys)), Route::new(CHANGES, routes!(list_changes))]
