@@ -23,9 +23,9 @@ const CREDENTIALS_HEADERS: &[ResponseHeader] = &[ResponseHeader {
     description: "Only for HEAD: changes with the users and tokens",
 }];
 
-const LAYOUT_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::PreconditionFailed];
+const LAYOUT_ERRORS: &[Code] = &[Code::PreconditionFailed];
 const PERSIST_ERRORS: &[Code] = &[Code::DiskFull, Code::OutcomeUnknown];
-const POLICY_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::DiskFull, Code::LimitExceeded, Code::OutcomeUnknown];
+const POLICY_ERRORS: &[Code] = &[Code::DiskFull, Code::LimitExceeded, Code::OutcomeUnknown];
 const STRONG_ERRORS: &[Code] = &[Code::TooFewReplicas, Code::PreconditionFailed];
 const NODE_ERRORS: &[Code] = &[Code::NotFound, Code::PreconditionFailed];
 const NAME_ERRORS: &[Code] = &[Code::KeyEncoding];
@@ -41,7 +41,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(METRICS, routes!(metrics::get_metrics)),
         Route::new(DISCOVERY, routes!(status::get_cluster)),
         Route::new(CLUSTER, routes!(status::get_node_reports)),
-        Route::new(status::HISTORY, routes!(status::get_history)).errors(&[&[Code::ParameterInvalid, Code::NotFound]]),
+        Route::new(status::HISTORY, routes!(status::get_history)).errors(&[&[Code::NotFound]]),
         Route::new(CLUSTER, routes!(status::get_events)),
         Route::new(DISCOVERY, routes!(status::get_caller)),
         Route::new(DISCOVERY, routes!(status::get_ring)),

@@ -3,6 +3,7 @@
 use super::input::{CompatRequest, Input};
 use super::lock;
 use super::output::{Shape, all_pairs, key_body, large_value, respond, value_body};
+use crate::kv::QUORUM_ERRORS;
 use crate::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter, Scope, per_key};
 use crate::protocol::problem::Problem;
 use crate::protocol::response::Response;
@@ -40,7 +41,7 @@ pub(super) const LOCK: Endpoint =
 const GET_PAIRS: Endpoint = Endpoint { parameters: &[Parameter { location: Location::Query, ..KEY }], ..GET };
 
 pub(crate) fn routes() -> Vec<Route> {
-    let common = [KEY_ERRORS, &[Code::ParameterInvalid, Code::TooFewReplicas, Code::OutcomeUnknown]].concat();
+    let common = [KEY_ERRORS, QUORUM_ERRORS].concat();
     let read = &[Code::NotFound, Code::ValueIncomplete, Code::KeyIsLock];
     let write = &[
         Code::PreconditionRequired,

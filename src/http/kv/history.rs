@@ -1,6 +1,7 @@
 //! `GET` and `POST /changes`: the history of a namespace.
 
 use super::query::{KeyQuery, digits, invalid_value};
+use super::routes::QUORUM_ERRORS;
 use crate::protocol::body::confirm_caller;
 use crate::protocol::endpoint::{Endpoint, Kind, per_key, query};
 use crate::protocol::problem::Problem;
@@ -50,11 +51,10 @@ const HISTORY: Endpoint = per_key(
 );
 
 pub(crate) fn routes() -> Vec<Route> {
-    let own = [Code::ParameterInvalid, Code::NoHistory, Code::HistoryGone, Code::NotStrong];
-    let transient = [Code::TooFewReplicas, Code::Overloaded, Code::NotReady, Code::OutcomeUnknown];
+    let own = [Code::NoHistory, Code::HistoryGone, Code::NotStrong];
     vec![
-        Route::new(HISTORY, routes!(read_changes)).errors(&[&own, &transient]),
-        Route::new(HISTORY, routes!(read_changes_after)).errors(&[&own, &transient, BODY_ERRORS]),
+        Route::new(HISTORY, routes!(read_changes)).errors(&[&own, QUORUM_ERRORS]),
+        Route::new(HISTORY, routes!(read_changes_after)).errors(&[&own, QUORUM_ERRORS, BODY_ERRORS]),
     ]
 }
 

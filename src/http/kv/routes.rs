@@ -9,18 +9,12 @@ use crate::routing::{BODY_ERRORS, KEY_ERRORS, ResponseHeader, Route};
 use dunlin_api::Code;
 use utoipa_axum::routes;
 
-const CONDITION_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::TokenInvalid, Code::PreconditionFailed];
-pub(crate) const QUORUM_ERRORS: &[Code] =
-    &[Code::TooFewReplicas, Code::Overloaded, Code::NotReady, Code::OutcomeUnknown];
+const CONDITION_ERRORS: &[Code] = &[Code::TokenInvalid, Code::PreconditionFailed];
+pub(crate) const QUORUM_ERRORS: &[Code] = &[Code::TooFewReplicas, Code::OutcomeUnknown];
 pub(crate) const WRITE_ERRORS: &[Code] =
     &[Code::PreconditionRequired, Code::DiskFull, Code::QuotaExceeded, Code::Locked, Code::WrongType, Code::KeyIsLock];
-const TRANSACTION_ERRORS: &[Code] = &[
-    Code::TransactionConflict,
-    Code::NotStrong,
-    Code::TransactionNotFound,
-    Code::TransactionTooLarge,
-    Code::TooManyRequests,
-];
+const TRANSACTION_ERRORS: &[Code] =
+    &[Code::TransactionConflict, Code::NotStrong, Code::TransactionNotFound, Code::TransactionTooLarge];
 const READ_ERRORS: &[Code] = &[
     Code::NotFound,
     Code::NotAcceptable,
@@ -30,27 +24,12 @@ const READ_ERRORS: &[Code] = &[
     Code::KeyIsLock,
 ];
 const PATCH_ERRORS: &[Code] = &[Code::MediaTypeUnsupported, Code::NotFound, Code::PatchFailed, Code::TestFailed];
-const STEP_ERRORS: &[Code] = &[
-    Code::TooFewReplicas,
-    Code::TransactionConflict,
-    Code::ParameterInvalid,
-    Code::TransactionNotFound,
-    Code::OutcomeUnknown,
-];
+const STEP_ERRORS: &[Code] =
+    &[Code::TooFewReplicas, Code::TransactionConflict, Code::TransactionNotFound, Code::OutcomeUnknown];
 
-const POST_HEADERS: &[ResponseHeader] = &[
-    LOCATION,
-    CONTEXT,
-    ETAG,
-    CONSISTENCY,
-    REVISION,
-    COPIES,
-    HINTED_COPIES,
-    WRITTEN_AT,
-    EXPIRES_AT,
-    CONDITION,
-    EXPLAIN,
-];
+/// The errors of every request that writes one key.
+const KEY_WRITE_ERRORS: &[&[Code]] =
+    &[CONDITION_ERRORS, QUORUM_ERRORS, WRITE_ERRORS, TRANSACTION_ERRORS, &[Code::IdempotencyKeyReused]];
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -78,70 +57,39 @@ pub(crate) fn routes() -> Vec<Route> {
                 EXPLAIN,
             ]),
         Route::unrouted::<value::PutValue>(PUT)
-            .errors(&[
-                KEY_ERRORS,
-                CONDITION_ERRORS,
-                BODY_ERRORS,
-                QUORUM_ERRORS,
-                WRITE_ERRORS,
-                TRANSACTION_ERRORS,
-                &[Code::Siblings, Code::IdempotencyKeyReused],
-            ])
+            .errors(KEY_WRITE_ERRORS)
+            .errors(&[KEY_ERRORS, BODY_ERRORS, &[Code::Siblings]])
             .headers(WRITE_HEADERS),
-        patch_route(),
+        Route::unrouted::<value::PatchValue>(PATCH)
+            .errors(KEY_WRITE_ERRORS)
+            .errors(&[KEY_ERRORS, BODY_ERRORS, PATCH_ERRORS, &[Code::Siblings]])
+            .headers(WRITE_HEADERS)
+            .headers(&[METADATA, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_LANGUAGE, ACCEPT_PATCH]),
         Route::unrouted::<value::DeleteValue>(DELETE)
-            .errors(&[KEY_ERRORS, CONDITION_ERRORS, QUORUM_ERRORS, WRITE_ERRORS, TRANSACTION_ERRORS])
-            .errors(&[&[Code::IdempotencyKeyReused]])
-            .headers(&[CONTEXT, ETAG, CONSISTENCY, REVISION, COPIES, HINTED_COPIES, WRITTEN_AT, CONDITION, EXPLAIN]),
+            .errors(KEY_WRITE_ERRORS)
+            .errors(&[KEY_ERRORS])
+            .headers(DELETE_HEADERS),
         Route::new(LIST, routes!(list::list_keys))
-            .errors(&[QUORUM_ERRORS, &[Code::ParameterInvalid, Code::NotAcceptable, Code::TransactionNotFound]])
+            .errors(&[QUORUM_ERRORS, &[Code::NotAcceptable, Code::TransactionNotFound]])
             .also_returns(NDJSON)
             .headers(&[NEXT, EXPLAIN]),
         Route::new(QUERY, routes!(list::query_keys))
             .errors(&[
                 BODY_ERRORS,
                 QUORUM_ERRORS,
-                &[Code::ParameterInvalid, Code::NotAcceptable, Code::TransactionNotFound, Code::ValuesSkipped],
+                &[Code::NotAcceptable, Code::TransactionNotFound, Code::ValuesSkipped],
             ])
             .also_returns(NDJSON)
             .headers(&[NEXT, EXPLAIN]),
         Route::new(POST, routes!(value::post_value))
-            .errors(&[
-                &[Code::KeyTooLong, Code::IdempotencyKeyReused],
-                CONDITION_ERRORS,
-                BODY_ERRORS,
-                QUORUM_ERRORS,
-                WRITE_ERRORS,
-                TRANSACTION_ERRORS,
-            ])
-            .headers(POST_HEADERS),
+            .errors(KEY_WRITE_ERRORS)
+            .errors(&[BODY_ERRORS, &[Code::KeyTooLong]])
+            .headers(WRITE_HEADERS)
+            .headers(&[LOCATION]),
         Route::new(BATCH, routes!(batch::run_batch))
-            .errors(&[BODY_ERRORS, &[Code::ParameterInvalid, Code::TransactionNotFound, Code::IdempotencyKeyReused]])
+            .errors(&[BODY_ERRORS, &[Code::TransactionNotFound, Code::IdempotencyKeyReused]])
             .headers(&[EXPLAIN]),
     ]
-}
-
-fn patch_route() -> Route {
-    Route::unrouted::<value::PatchValue>(PATCH)
-        .errors(&[KEY_ERRORS, CONDITION_ERRORS, BODY_ERRORS, QUORUM_ERRORS, WRITE_ERRORS, TRANSACTION_ERRORS])
-        .errors(&[PATCH_ERRORS, &[Code::Siblings, Code::IdempotencyKeyReused]])
-        .headers(&[
-            CONTEXT,
-            ETAG,
-            CONSISTENCY,
-            REVISION,
-            COPIES,
-            HINTED_COPIES,
-            WRITTEN_AT,
-            EXPIRES_AT,
-            METADATA,
-            CACHE_CONTROL,
-            CONTENT_DISPOSITION,
-            CONTENT_LANGUAGE,
-            CONDITION,
-            EXPLAIN,
-            ACCEPT_PATCH,
-        ])
 }
 
 pub(crate) fn lock_routes() -> Vec<Route> {
@@ -158,7 +106,7 @@ pub(crate) fn lock_routes() -> Vec<Route> {
 }
 
 pub(crate) fn transaction_routes() -> Vec<Route> {
-    let refusals = &[Code::ParameterInvalid, Code::NotStrong, Code::Locked, Code::DiskFull, Code::QuotaExceeded];
+    let refusals = &[Code::NotStrong, Code::Locked, Code::DiskFull, Code::QuotaExceeded];
     vec![
         Route::new(TXN, routes!(txn::run_txn))
             .errors(&[
@@ -172,19 +120,9 @@ pub(crate) fn transaction_routes() -> Vec<Route> {
             ])
             .headers(&[EXPLAIN]),
         Route::new(TRANSACTIONS, routes!(transactions::begin_transaction))
-            .errors(&[
-                KEY_ERRORS,
-                BODY_ERRORS,
-                QUORUM_ERRORS,
-                refusals,
-                &[Code::TooManyRequests, Code::TransactionTooLarge],
-            ])
+            .errors(&[KEY_ERRORS, BODY_ERRORS, QUORUM_ERRORS, refusals, &[Code::TransactionTooLarge]])
             .headers(&[TRANSACTION_LOCATION]),
-        Route::new(TRANSACTIONS, routes!(transactions::list_transactions)).errors(&[&[
-            Code::TooFewReplicas,
-            Code::ParameterInvalid,
-            Code::OutcomeUnknown,
-        ]]),
+        Route::new(TRANSACTIONS, routes!(transactions::list_transactions)).errors(&[QUORUM_ERRORS]),
         Route::new(TRANSACTION_STEP, routes!(transactions::begin_nested))
             .errors(&[STEP_ERRORS, &[Code::TransactionTooLarge]])
             .headers(&[EXPLAIN]),
@@ -202,6 +140,9 @@ pub(crate) fn transaction_routes() -> Vec<Route> {
 /// The headers of a response to a put.
 pub(crate) const WRITE_HEADERS: &[ResponseHeader] =
     &[CONTEXT, ETAG, CONSISTENCY, REVISION, COPIES, HINTED_COPIES, WRITTEN_AT, EXPIRES_AT, CONDITION, EXPLAIN];
+
+const DELETE_HEADERS: &[ResponseHeader] =
+    &[CONTEXT, ETAG, CONSISTENCY, REVISION, COPIES, HINTED_COPIES, WRITTEN_AT, CONDITION, EXPLAIN];
 
 /// The statuses of a read that reached its quorum.
 const READ: &[u16] = &[200, 206, 304, 404, 406, 409, 412];

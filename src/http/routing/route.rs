@@ -11,7 +11,7 @@ pub(crate) const KEY_ERRORS: &[Code] = &[Code::KeyEmpty, Code::KeyEncoding, Code
 
 /// The errors of a route that reads a request body.
 pub(crate) const BODY_ERRORS: &[Code] =
-    &[Code::LengthRequired, Code::ValueTooLarge, Code::RequestTimeout, Code::RequestMalformed, Code::Overloaded];
+    &[Code::LengthRequired, Code::ValueTooLarge, Code::RequestTimeout, Code::RequestMalformed];
 
 /// One method on one path. A GET route also serves HEAD.
 pub struct Route {
@@ -29,7 +29,7 @@ pub struct Route {
     /// The error codes, besides those of every route.
     pub errors: Vec<Code>,
     /// The response headers, besides those of every route.
-    pub headers: &'static [ResponseHeader],
+    pub headers: Vec<ResponseHeader>,
     undeclared_type: Option<&'static str>,
 }
 
@@ -64,7 +64,7 @@ impl Route {
             operation,
             schemas,
             errors: Vec::new(),
-            headers: &[],
+            headers: Vec::new(),
             undeclared_type: None,
         }
     }
@@ -84,8 +84,9 @@ impl Route {
     }
 
     /// Documents response headers, in addition to those that every route can return.
-    pub fn headers(self, headers: &'static [ResponseHeader]) -> Route {
-        Route { headers, ..self }
+    pub fn headers(mut self, headers: &[ResponseHeader]) -> Route {
+        self.headers.extend_from_slice(headers);
+        self
     }
 
     /// Adds a media type of successful responses that the OpenAPI operation does not declare.

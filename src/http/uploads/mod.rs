@@ -11,11 +11,10 @@ const LOCATION: ResponseHeader =
     ResponseHeader { name: "Location", statuses: &[201], description: "Path of the upload" };
 
 pub(super) fn routes() -> Vec<Route> {
-    let writing = &[Code::ParameterInvalid, Code::DiskFull, Code::QuotaExceeded];
+    let writing = &[Code::DiskFull, Code::QuotaExceeded];
     let completing = &[
         Code::NotFound,
         Code::PartMissing,
-        Code::ParameterInvalid,
         Code::TokenInvalid,
         Code::PreconditionFailed,
         Code::Siblings,
@@ -24,7 +23,7 @@ pub(super) fn routes() -> Vec<Route> {
     ];
     vec![
         Route::new(BEGIN_UPLOAD, routes!(handlers::begin_upload))
-            .errors(&[KEY_ERRORS, BODY_ERRORS, QUORUM_ERRORS, writing, &[Code::WrongType, Code::TooManyRequests]])
+            .errors(&[KEY_ERRORS, BODY_ERRORS, QUORUM_ERRORS, writing, &[Code::WrongType]])
             .headers(&[LOCATION]),
         Route::new(UPLOADS, routes!(handlers::put_part)).errors(&[
             BODY_ERRORS,
@@ -32,12 +31,10 @@ pub(super) fn routes() -> Vec<Route> {
             writing,
             &[Code::NotFound],
         ]),
-        Route::new(UPLOADS, routes!(handlers::get_upload))
-            .errors(&[QUORUM_ERRORS, &[Code::ParameterInvalid, Code::NotFound]]),
+        Route::new(UPLOADS, routes!(handlers::get_upload)).errors(&[QUORUM_ERRORS, &[Code::NotFound]]),
         Route::new(COMPLETE_UPLOAD, routes!(handlers::complete_upload))
             .errors(&[QUORUM_ERRORS, WRITE_ERRORS, completing])
             .headers(WRITE_HEADERS),
-        Route::new(UPLOADS, routes!(handlers::abort_upload))
-            .errors(&[QUORUM_ERRORS, &[Code::ParameterInvalid, Code::NotFound]]),
+        Route::new(UPLOADS, routes!(handlers::abort_upload)).errors(&[QUORUM_ERRORS, &[Code::NotFound]]),
     ]
 }

@@ -51,7 +51,7 @@ const RECONNECT: &str = ": closed: the node is not ready or is overloaded\nretry
 
 pub(crate) fn routes() -> Vec<Route> {
     [Route::new(WATCH, routes!(watch_keys)), Route::new(CHANGES, routes!(list_changes))]
-        .map(|route| route.errors(&[&[Code::ParameterInvalid, Code::TooFewReplicas]]))
+        .map(|route| route.errors(&[&[Code::TooFewReplicas]]))
         .into()
 }
 
