@@ -7,7 +7,6 @@ use crate::protocol::response::{self, Response};
 use crate::routing::{ApiRequest, Route};
 use dunlin_api::{Code, Commits, Role};
 use dunlin_core::replication::{CommitPause, Options, Outcome, StrongCommand, StrongOperation, StrongOutcome};
-use dunlin_service::kv::ServiceError;
 use hyper::StatusCode;
 use utoipa_axum::routes;
 
@@ -54,10 +53,10 @@ async fn resume_commits(request: ApiRequest) -> Result<Response, Problem> {
     Ok(without_audit(response::empty(StatusCode::NO_CONTENT)))
 }
 
-async fn execute(request: &ApiRequest, operation: StrongOperation) -> Result<Option<u64>, ServiceError> {
+async fn execute(request: &ApiRequest, operation: StrongOperation) -> Result<Option<u64>, Problem> {
     let command = StrongCommand::new(operation, Options::default().timeout_ms);
     match request.state.service.core().execute_strong(command).await {
-        Outcome::Failed(failure) => Err(ServiceError::Failed { failure, coordinator: None, context: None }),
+        Outcome::Failed(failure) => Err(failure.into()),
         Outcome::Strong(StrongOutcome::Commits(count)) => Ok(count),
         _ => Ok(None),
     }

@@ -1,6 +1,5 @@
 //! Checks the histories of namespaces, and records what a change of one means for its readers.
 
-use super::strong::invalid;
 use crate::protocol::problem::Problem;
 use dunlin_model::base::WallTime;
 use dunlin_model::base::limits::MAX_HISTORIES;
@@ -15,7 +14,7 @@ const MIN_HISTORY_MS: u64 = 1_000;
 
 /// Fails unless each history among the own `settings` of all namespaces can record every write under `layout`.
 pub(super) fn check_histories(layout: &Layout, settings: &BTreeMap<KeyPrefix, Namespace>) -> Result<(), Problem> {
-    let refuse = |detail: String| Err(invalid("history_ms", detail));
+    let refuse = |detail: String| Err(Problem::invalid("history_ms", detail));
     let histories = Vec::from_iter(settings.iter().filter_map(|(prefix, own)| Some((prefix, own.history_ms?))));
     if histories.len() > MAX_HISTORIES {
         return refuse(format!("a cluster can have at most {MAX_HISTORIES} namespaces with a history"));

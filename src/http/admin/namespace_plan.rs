@@ -1,7 +1,6 @@
 //! Parses and checks the changes of namespaces, before any of them is made.
 
 use super::histories::check_histories;
-use super::strong::invalid;
 use crate::protocol::problem::Problem;
 use dunlin_api::{Code, Consistency, NamespaceInfo, NamespacePatch, SCHEMA_FIELDS, ValueType};
 use dunlin_core::replication::Failure;
@@ -133,7 +132,7 @@ fn check_not_overridden(next: &Layout, switch: &Switch) -> Result<(), Problem> {
             let detail = format!(
                 "the {name} of {outer:?} applies to all its keys, including those of {prefix:?}; change it there"
             );
-            return Err(invalid(name, detail));
+            return Err(Problem::invalid(name, detail));
         }
     }
     Ok(())
@@ -165,7 +164,7 @@ fn check_applicable(prefix: &KeyPrefix, schema: KeySchema, settings: Namespace) 
         return Ok(());
     };
     match given.keys().find(|name| !applicable.contains_key(*name)) {
-        Some(name) => Err(invalid(
+        Some(name) => Err(Problem::invalid(
             name,
             format!("the setting {name} of the namespace {prefix:?} does not apply to {keys}; unset it"),
         )),

@@ -4,7 +4,6 @@ use super::access::{check_no_wildcard, only_creates, parse_json, policy_admin};
 use super::histories::{record_gap, record_start};
 use super::losses::{Removals, check_confirmed};
 use super::namespace_plan::NamespacePlan;
-use super::strong::invalid;
 use crate::audit::{with_change, without_audit};
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
@@ -85,7 +84,7 @@ pub(super) async fn update_namespaces(request: ApiRequest) -> Result<Response, P
             return Err(AccessError::NotFound(format!("namespace {prefix:?}")).into());
         }
         if patches.insert(prefix.clone(), patch).is_some() || removals.contains(&prefix) {
-            return Err(invalid("namespaces", format!("the prefix {prefix:?} occurs twice")));
+            return Err(Problem::invalid("namespaces", format!("the prefix {prefix:?} occurs twice")));
         }
     }
     let change = json!({"namespaces": patches, "removed": removals});

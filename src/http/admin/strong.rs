@@ -7,7 +7,7 @@ use crate::protocol::response::{self, Response};
 use crate::routing::ApiRequest;
 use dunlin_api::{Code, Recovered, RecoveryRequest};
 use dunlin_service::policies::AccessError;
-use dunlin_service::prefixes::{PrefixAdmin, PrefixAdminError};
+use dunlin_service::prefixes::PrefixAdminError;
 use hyper::StatusCode;
 use serde_json::json;
 
@@ -29,17 +29,9 @@ pub(super) async fn force_recovery(request: ApiRequest) -> Result<Response, Prob
         let reason = "must confirm that acknowledged writes and parts of transactions may be lost";
         return Err(Problem::invalid_parameter("accept_data_loss", reason, &["true"]));
     }
-    let base_revision = admin(&request)?.force_recovery(&request.state.service).await?;
+    let base_revision = request.state.admin()?.prefixes.force_recovery(&request.state.service).await?;
     let change = json!({"forced_recovery": base_revision});
     Ok(with_change(response::json(StatusCode::OK, &Recovered { base_revision }), change))
-}
-
-pub(super) fn invalid(name: &str, detail: String) -> Problem {
-    Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some(name.into()))
-}
-
-fn admin(request: &ApiRequest) -> Result<&PrefixAdmin, Problem> {
-    Ok(&request.state.admin()?.prefixes)
 }
 
 impl From<PrefixAdminError> for Problem {
@@ -51,11 +43,11 @@ impl From<PrefixAdminError> for Problem {
             Error::NotDurable | Error::PeerNotDurable(_) | Error::NothingToRecover => {
                 Problem::new(Code::ParameterInvalid, detail)
             }
-            Error::PartitionRule(_) => invalid("partition_segments", detail),
-            Error::ConfiguredStrong => invalid("consistency", detail),
-            Error::RequestedInside(_) => invalid("prefix", detail),
+            Error::PartitionRule(_) => Problem::invalid("partition_segments", detail),
+            Error::ConfiguredStrong => Problem::invalid("consistency", detail),
+            Error::RequestedInside(_) => Problem::invalid("prefix", detail),
             Error::Policy(error) => AccessError::from(error).into(),
-            Error::Counters(_) => invalid("type", detail),
+            Error::Counters(_) => Problem::invalid("type", detail),
             Error::NodesDown(_) => Problem::transient(Code::TooFewReplicas, detail),
             Error::ChangeInProgress | Error::OutdatedLayouts => Problem::transient(Code::NotReady, detail),
             Error::Incomplete => Problem::new(Code::OutcomeUnknown, detail).in_doubt(),

@@ -21,8 +21,7 @@ pub(crate) struct Conditions {
 
 /// Returns a problem that names the `field_path` of the error in the request.
 pub(crate) fn invalid_at(field_path: &str, reason: impl std::fmt::Display) -> Problem {
-    Problem::new(Code::ParameterInvalid, format!("{field_path}: {reason}"))
-        .with(|details| details.parameter = Some(field_path.into()))
+    Problem::invalid(field_path, format!("{field_path}: {reason}"))
 }
 
 /// Fails if `value` could only equal a large value, which no comparison reads.

@@ -1,6 +1,6 @@
 //! `GET` and `POST /changes`: the history of a namespace.
 
-use super::query::{KeyQuery, digits, invalid_value};
+use super::query::{KeyQuery, invalid_value, parse_limit};
 use super::routes::QUORUM_ERRORS;
 use crate::protocol::body::confirm_caller;
 use crate::protocol::endpoint::{Endpoint, Kind, per_key, query};
@@ -138,10 +138,7 @@ fn parse(query: Option<&str>, cursor_in_body: Option<String>) -> Result<HistoryR
         };
         start = HistoryStart::After(HistoryCursor::decode(cursor, &keys, shard).ok_or_else(invalid)?);
     }
-    let limit = text("limit")
-        .map_or(Some(DEFAULT_LIMIT), |limit| usize::try_from(digits(&limit)?).ok())
-        .filter(|limit| (1..=MAX_LIMIT).contains(limit));
-    let limit = limit.ok_or_else(|| invalid_value("limit", &["1..1000"]).limit(MAX_LIMIT))?;
+    let limit = text("limit").map_or(Ok(DEFAULT_LIMIT), |limit| parse_limit(&limit, MAX_LIMIT))?;
     Ok(HistoryRequest {
         keys,
         start,

@@ -2,7 +2,7 @@
 
 use super::conditions::{Conditions, comparable, invalid_at};
 use super::parameters::LIST;
-use super::query::{digits, invalid_value, set_option};
+use super::query::{invalid_value, parse_limit, set_option};
 use crate::protocol::problem::Problem;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -137,7 +137,7 @@ impl ListQuery {
                 request.order_by = Some(Pointer::try_from(text.to_owned()).map_err(|error| invalid_at(name, error))?);
             }
             ("cursor", _) => *cursor = bytes,
-            ("limit", text) => self.limit = Some(parse_limit(text)?),
+            ("limit", text) => self.limit = Some(parse_limit(text, MAX_PAGE_KEYS)?),
             ("value", _) => Arc::make_mut(request.filter.get_or_insert_default()).value = Some(comparable(bytes)?),
             ("values", "true") => request.detail = ListDetail::Values,
             ("values", "false") => request.detail = ListDetail::Summary,
@@ -271,12 +271,6 @@ fn checksum(format: u8, fields: &[u8], request: &ListRequest) -> [u8; 8] {
         }
     }
     xxh3_64_with_seed(fields, seed).to_le_bytes()
-}
-
-fn parse_limit(text: &str) -> Result<usize, Problem> {
-    let limit =
-        digits(text).and_then(|limit| usize::try_from(limit).ok()).filter(|limit| (1..=MAX_PAGE_KEYS).contains(limit));
-    limit.ok_or_else(|| invalid_value("limit", &[&format!("1..{MAX_PAGE_KEYS}")]).limit(MAX_PAGE_KEYS))
 }
 
 #[cfg(test)]

@@ -114,6 +114,11 @@ pub(super) fn invalid_value(name: &str, allowed: &[&str]) -> Problem {
     Problem::invalid_parameter(name, "has an invalid value", allowed)
 }
 
+pub(super) fn parse_limit(text: &str, max: usize) -> Result<usize, Problem> {
+    let limit = digits(text).and_then(|limit| usize::try_from(limit).ok()).filter(|limit| (1..=max).contains(limit));
+    limit.ok_or_else(|| invalid_value("limit", &[&format!("1..{max}")]).limit(max))
+}
+
 fn quorum(name: &str, value: &str) -> Result<Quorum, Problem> {
     Quorum::parse(value).ok_or_else(|| invalid_value(name, &["1..N", "one", "quorum", "local_quorum", "all"]))
 }

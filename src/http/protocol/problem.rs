@@ -53,18 +53,20 @@ impl Problem {
         Problem::new(code, detail).not_applied().retryable()
     }
 
+    /// Returns a `parameter_invalid` problem about the parameter `name`.
+    pub(crate) fn invalid(name: impl Into<String>, detail: impl Into<String>) -> Problem {
+        Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some(name.into()))
+    }
+
     /// Returns a `parameter_invalid` problem. `reason` completes a sentence that starts with `name`.
     pub fn invalid_parameter(name: &str, reason: &str, allowed: &[&str]) -> Problem {
         let detail = format!("{name} {reason}; allowed: {}", allowed.join(", "));
-        Problem::new(Code::ParameterInvalid, detail)
-            .with(|details| details.parameter = Some(name.into()))
-            .allowed(allowed)
+        Problem::invalid(name, detail).allowed(allowed)
     }
 
     /// Refuses the `Idempotency-Key` of a request.
     pub(crate) fn not_idempotent(reason: &str) -> Problem {
-        Problem::new(Code::ParameterInvalid, format!("Idempotency-Key is not supported in this request; {reason}"))
-            .with(|details| details.parameter = Some("Idempotency-Key".into()))
+        Problem::invalid("Idempotency-Key", format!("Idempotency-Key is not supported in this request; {reason}"))
     }
 
     pub(crate) fn unauthenticated(detail: impl Into<String>) -> Problem {
@@ -222,21 +224,13 @@ impl From<ServiceError> for Problem {
                 let remedy = "send the Dunlin-Context of a read, If-Match, or If-None-Match: * for a new key";
                 Problem::new(Code::PreconditionRequired, format!("{detail}; {remedy}")).not_applied()
             }
-            ServiceError::QuorumOfStrongKey(name) => {
-                Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some(name.into()))
-            }
+            ServiceError::QuorumOfStrongKey(name) => Problem::invalid(name, detail),
             ServiceError::WriteOfCounter | ServiceError::FieldOfCounter => Problem::new(Code::WrongType, detail).not_applied(),
-            ServiceError::ReservedContentType => {
-                Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("content-type".into()))
-            }
+            ServiceError::ReservedContentType => Problem::invalid("content-type", detail),
             ServiceError::TooManyUploads => Problem::transient(Code::TooManyRequests, detail).limit(MAX_OPEN_UPLOADS),
             ServiceError::CounterInTransaction => Problem::new(Code::NotStrong, detail).not_applied(),
-            ServiceError::InvalidReset(_) => {
-                Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("reset".into()))
-            }
-            ServiceError::InvalidSibling => {
-                Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("as_sibling".into()))
-            }
+            ServiceError::InvalidReset(_) => Problem::invalid("reset", detail),
+            ServiceError::InvalidSibling => Problem::invalid("as_sibling", detail),
             ServiceError::IdempotencyUnsupported(reason) => Problem::not_idempotent(reason),
             ServiceError::ConditionInBranch => Problem::new(Code::RequestMalformed, detail),
             ServiceError::Quota(QuotaError::Exceeded { .. } | QuotaError::ExceededWithHistory { .. }) => Problem::new(Code::QuotaExceeded, detail),
@@ -254,9 +248,7 @@ impl From<ServiceError> for Problem {
                 );
                 details.coordinator = Some(name);
             }),
-            ServiceError::IndexRequired { .. } => {
-                Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("order_by".into()))
-            }
+            ServiceError::IndexRequired { .. } => Problem::invalid("order_by", detail),
             ServiceError::ValuesSkipped(_) => Problem::new(Code::ValuesSkipped, detail),
             ServiceError::InvalidPattern(_) => Problem::new(Code::ParameterInvalid, detail),
             ServiceError::TooManyListings | ServiceError::FilterTimeout => Problem::new(Code::Overloaded, detail),
@@ -269,12 +261,12 @@ impl From<ServiceError> for Problem {
 
 impl From<HeaderError> for Problem {
     fn from(error: HeaderError) -> Problem {
-        let problem = Problem::new(Code::ParameterInvalid, error.to_string());
+        let detail = error.to_string();
         let (HeaderError::Unknown(name)
         | HeaderError::Repeated(name)
         | HeaderError::Value(name)
         | HeaderError::TooLarge(name)) = error;
-        problem.with(|details| details.parameter = Some(name))
+        Problem::invalid(name, detail)
     }
 }
 
@@ -387,9 +379,7 @@ impl From<TransactionError> for Problem {
             TransactionError::Forbidden => {
                 Problem::new(Code::Forbidden, detail).with(|details| details.role = Some(Role::Write.name().into()))
             }
-            TransactionError::NotExclusive => {
-                Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("prefix".into()))
-            }
+            TransactionError::NotExclusive => Problem::invalid("prefix", detail),
             TransactionError::TooManyKeys => exceeds(Code::TransactionTooLarge, MAX_TRANSACTION_KEYS),
             TransactionError::TooManyBytes => exceeds(Code::TransactionTooLarge, MAX_TRANSACTION_BYTES),
             TransactionError::TooExpensive => exceeds(Code::TransactionTooLarge, MAX_EXAMINED_BYTES),

@@ -12,7 +12,7 @@ use dunlin_api::{ChangedKeys, Code, Role};
 use dunlin_core::node::{WatchCursor, WatchStart, changed_keys};
 use dunlin_core::replication::{MAX_WATCHED_PREFIXES, WatchedPrefixes};
 use dunlin_model::base::limits::MAX_KEY_BYTES;
-use dunlin_service::kv::{ListDetail, ServiceError};
+use dunlin_service::kv::ListDetail;
 use dunlin_service::watch::{EventStream, StreamRequest};
 use hyper::StatusCode;
 use hyper::header::{ACCEPT, CACHE_CONTROL, HeaderName};
@@ -105,9 +105,7 @@ async fn list_changes(request: ApiRequest) -> Result<Response, Problem> {
     let StreamRequest { prefixes, start, .. } = parse(&CHANGES, &request.head)?;
     let prefix = prefixes.as_slice().first().cloned().unwrap_or_default();
     let after = if let WatchStart::After(cursor) = start { Some(cursor) } else { None };
-    let report = changed_keys(request.state.service.client(), prefix, after)
-        .await
-        .map_err(|failure| ServiceError::Failed { failure, coordinator: None, context: None })?;
+    let report = changed_keys(request.state.service.client(), prefix, after).await?;
     let changes = ChangedKeys {
         keys_b64: report.keys.map(|keys| keys.iter().map(|key| STANDARD.encode(key)).collect()),
         id: report.cursor.encode(&prefixes),
