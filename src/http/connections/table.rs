@@ -2,12 +2,13 @@
 
 use super::activity::{Activity, Eviction, Stage, per_tenant, sort_for_shedding};
 use dunlin_model::base::Tenant;
+use dunlin_runtime::fairness::lock;
 use dunlin_service::auth::Caller;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -290,10 +291,6 @@ impl Drop for Connection {
         self.table.release(&mut self.activity());
         lock(&self.table.entries).remove(&self.id);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use socket2::SockRef;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -87,14 +87,7 @@ pub(super) async fn serve_socket(
     // A dual-stack listener reports IPv4 clients as IPv4-mapped IPv6 addresses.
     let address = socket.peer_addr().ok().map(|address| SocketAddr::new(address.ip().to_canonical(), address.port()));
     let origin = Arc::new(LoginOrigin::new(address.map(|address| address.ip())));
-    let peer = Peer {
-        address,
-        certificate: None,
-        certificate_used: OnceLock::new(),
-        allowed_host: OnceLock::new(),
-        origin,
-        connected_while_closing: state.is_closing(),
-    };
+    let peer = Peer { address, origin, connected_while_closing: state.is_closing(), ..Peer::default() };
     let stream = with_write_timeout(&mut socket, state.limits.write_timeout);
     let ending = match &state.tls {
         None => serve_requests(stream, &peer, connection, state, stopped).await,

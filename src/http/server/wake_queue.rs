@@ -1,8 +1,9 @@
 //! Batches the wake-ups that other threads send to this thread's connections.
 
+use dunlin_runtime::fairness::lock;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::ThreadId;
 use tokio::sync::Notify;
@@ -44,7 +45,7 @@ impl WakeQueue {
         let mut taken = Vec::new();
         loop {
             self.notify.notified().await;
-            std::mem::swap(&mut taken, &mut self.pending());
+            std::mem::swap(&mut taken, &mut lock(&self.pending));
             taken.drain(..).for_each(Waker::wake);
         }
     }
@@ -56,12 +57,8 @@ impl WakeQueue {
         poll_fn(|_| work.as_mut().poll(&mut Context::from_waker(&waker))).await
     }
 
-    fn pending(&self) -> MutexGuard<'_, Vec<Waker>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn push(&self, task: Waker) {
-        let mut pending = self.pending();
+        let mut pending = lock(&self.pending);
         pending.push(task);
         let is_first = pending.len() == 1;
         drop(pending);

@@ -22,9 +22,9 @@ use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
 use dunlin_runtime::transport::{Close, JoinHandler, Slots};
 use quinn::{Connection, VarInt};
 use serde_bytes::ByteBuf;
+use std::fs;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::{fmt, fs};
 use tokio::time::timeout;
 
 /// Maximum concurrent join connections, which are unauthenticated. A further one closes the oldest, whose client retries.
@@ -34,6 +34,7 @@ const MAX_CONCURRENT_JOINS: usize = 256;
 const MAX_SEEDS: usize = 16;
 
 /// Serves join requests on an issuer. Every node has a server, because it can become an issuer while it runs.
+#[derive(Debug)]
 pub struct JoinServer {
     me: TicketIssuer,
     cluster: ClusterId,
@@ -63,12 +64,6 @@ impl From<RedeemError> for Denial {
             RedeemError::Used { .. } | RedeemError::OtherKey(_) => Denial::Refused(error.to_string()),
             RedeemError::Full | RedeemError::Persist(_) => Denial::Later(error.to_string()),
         }
-    }
-}
-
-impl fmt::Debug for JoinServer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("JoinServer").field("me", &self.me).finish_non_exhaustive()
     }
 }
 

@@ -21,6 +21,7 @@ const RESERVATION_SECONDS: u64 = 60;
 
 /// The uses of tickets, saved in the issuer's data directory so that a restart does not make a single-use ticket valid
 /// again.
+#[derive(Debug)]
 pub(super) struct UsedTickets {
     directory: DataDir,
     entries: Vec<Entry>,

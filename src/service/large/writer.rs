@@ -13,7 +13,7 @@ use dunlin_runtime::fairness::{FairSemaphore, as_tenant, current_tenant};
 use dunlin_runtime::telemetry::metrics::LargeValueMetrics;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 
 /// The size of a chunk in bytes.
 pub const CHUNK_BYTES: usize = MAX_INLINE_VALUE_BYTES;
@@ -36,7 +36,7 @@ pub struct ChunkWriter {
     caller: Caller,
     upload: Upload<LocalClient>,
     /// The upload, if another request can close it during the transfer.
-    closable: Option<(UploadId, Heartbeat)>,
+    closable: Option<(UploadId, JoinSet<()>)>,
     metrics: LargeValueMetrics,
 }
 
@@ -45,12 +45,8 @@ pub struct ChunkWriter {
 pub struct StreamedUpload {
     upload: Upload<LocalClient>,
     quotas: Arc<UploadQuotas>,
-    _heartbeat: Heartbeat,
+    _heartbeat: JoinSet<()>,
 }
-
-/// Keeps an upload from becoming idle, however slowly its data arrives, until this value is dropped.
-#[derive(Debug)]
-struct Heartbeat(JoinHandle<()>);
 
 impl ChunkWriter {
     pub(super) fn new(
@@ -66,7 +62,7 @@ impl ChunkWriter {
     /// Keeps `upload` from becoming idle, and checks before each chunk under a quota that it is open. No measurement counts
     /// the chunks of a closed one.
     pub(super) fn while_open(mut self, upload: &Upload<LocalClient>) -> Self {
-        self.closable = Some((upload.id(), Heartbeat::start(upload.clone())));
+        self.closable = Some((upload.id(), start_heartbeat(upload.clone())));
         self
     }
 
@@ -120,28 +116,22 @@ impl Drop for ChunkWriter {
     }
 }
 
-impl Heartbeat {
-    fn start(upload: Upload<LocalClient>) -> Self {
-        let heartbeat = tokio::spawn(as_tenant(current_tenant(), async move {
-            loop {
-                tokio::time::sleep(HEARTBEAT_INTERVAL).await;
-                // The next heartbeat retries. If the upload has been closed, the request finds that out itself.
-                let _ = tokio::time::timeout(HEARTBEAT_INTERVAL, upload.keep_open()).await;
-            }
-        }));
-        Self(heartbeat)
-    }
-}
-
-impl Drop for Heartbeat {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
+/// Keeps an upload from becoming idle, however slowly its data arrives, until the result is dropped.
+fn start_heartbeat(upload: Upload<LocalClient>) -> JoinSet<()> {
+    let mut heartbeat = JoinSet::new();
+    heartbeat.spawn(as_tenant(current_tenant(), async move {
+        loop {
+            tokio::time::sleep(HEARTBEAT_INTERVAL).await;
+            // The next heartbeat retries. If the upload has been closed, the request finds that out itself.
+            let _ = tokio::time::timeout(HEARTBEAT_INTERVAL, upload.keep_open()).await;
+        }
+    }));
+    heartbeat
 }
 
 impl StreamedUpload {
     pub(super) fn new(upload: Upload<LocalClient>, quotas: Arc<UploadQuotas>) -> Self {
-        Self { _heartbeat: Heartbeat::start(upload.clone()), upload, quotas }
+        Self { _heartbeat: start_heartbeat(upload.clone()), upload, quotas }
     }
 
     pub(super) fn upload(&self) -> &Upload<LocalClient> {

@@ -5,9 +5,10 @@
 
 use dunlin_model::base::KeyPrefix;
 use dunlin_model::base::limits::IDEMPOTENCY_RECORD_TTL_MS;
+use dunlin_runtime::fairness::lock;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -66,7 +67,7 @@ impl OutcomeLedger {
             return Ok(true);
         }
         let retention = Duration::from_millis(IDEMPOTENCY_RECORD_TTL_MS) + PERIOD;
-        let mut accounts = self.lock();
+        let mut accounts = lock(&self.0);
         for (prefix, allowance) in allowances {
             let Some(account) = accounts.get_mut(prefix) else { continue };
             account.periods.retain(|(start, _)| start.elapsed() < retention);
@@ -90,10 +91,6 @@ impl OutcomeLedger {
         }
         Ok(true)
     }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<KeyPrefix, Account>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl OutcomeCharge<'_> {
@@ -115,7 +112,7 @@ impl OutcomeCharge<'_> {
 impl Drop for OutcomeCharge<'_> {
     fn drop(&mut self) {
         for prefix in &self.prefixes {
-            let mut accounts = self.ledger.lock();
+            let mut accounts = lock(&self.ledger.0);
             let Some(account) = accounts.get_mut(prefix) else { continue };
             account.reserved = account.reserved.saturating_sub(self.reserved);
             match account.periods.last_mut() {
