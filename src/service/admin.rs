@@ -3,7 +3,7 @@
 use crate::admission::AdmissionService;
 use crate::join::JoinServer;
 use crate::layouts::service::LayoutService;
-use crate::policies::{AccessAdmin, BackupRecords, Claims};
+use crate::policies::{AccessAdmin, Claims};
 use crate::prefixes::PrefixAdmin;
 use dunlin_host::data_dir::DataDir;
 use dunlin_host::settings::Settings;
@@ -15,12 +15,10 @@ use std::sync::Arc;
 /// The services behind the routes for operators.
 #[derive(Debug)]
 pub struct AdminServices {
-    /// Changes namespaces, users and tokens.
+    /// Changes namespaces, users and tokens, and records backups.
     pub access: AccessAdmin,
     /// Changes which peers the cluster admits.
     pub admission: Arc<AdmissionService>,
-    /// Records completed backups.
-    pub backups: BackupRecords,
     /// Orders the conditional creations of users and namespaces.
     pub claims: Claims,
     /// The recent measurements and events of all nodes.
@@ -49,7 +47,6 @@ impl AdminServices {
         let AdmissionService { control, cluster, .. } = &*admission;
         let me = cluster.borrow().view.me;
         AdminServices {
-            backups: BackupRecords::new(control.clone(), cluster.clone()),
             claims: access.claims(me),
             layouts: LayoutService::new(control.clone(), cluster.clone(), drivers, settings, directory),
             prefixes: PrefixAdmin::new(control.clone(), cluster.clone(), settings),

@@ -8,7 +8,6 @@ use crate::routing::ApiRequest;
 use dunlin_api::{BackupKind, BackupRequest, Code, RestoreMarker, RestoreStatus};
 use dunlin_model::policy::MAX_DOCUMENT_BYTES;
 use dunlin_service::auth::StoredCredentials;
-use dunlin_service::policies::AccessError;
 use hyper::header::{CACHE_CONTROL, ETAG};
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -65,11 +64,10 @@ pub(super) async fn import_credentials(request: ApiRequest) -> Result<Response, 
     responses((status = 204, description = "The record is durable on this node, and spreads to the others")),
 )]
 pub(super) async fn record_backup(request: ApiRequest) -> Result<Response, Problem> {
-    let records = &request.state.admin()?.backups;
+    let admin = &request.state.admin()?.access;
     let body = request.read_body(MAX_REQUEST_BYTES).await?;
     let backup: BackupRequest = parse_json(&body.value)?;
-    let result = records.record(&backup, request.state.service.now()).await;
-    result.ok_or(AccessError::ShuttingDown)?.map_err(AccessError::Policy)?;
+    admin.record_backup(&backup, request.state.service.now()).await?;
     let response = response::empty(StatusCode::NO_CONTENT);
     Ok(match backup.kind {
         BackupKind::File => with_change(response, json!({"backup": backup})),
@@ -86,10 +84,10 @@ pub(super) async fn record_backup(request: ApiRequest) -> Result<Response, Probl
     responses((status = 204, description = "The record is removed, or did not exist")),
 )]
 pub(super) async fn forget_backup(request: ApiRequest) -> Result<Response, Problem> {
-    let records = &request.state.admin()?.backups;
+    let admin = &request.state.admin()?.access;
     let body = request.read_body(MAX_REQUEST_BYTES).await?;
     let backup: BackupRequest = parse_json(&body.value)?;
-    records.forget(&backup).await.ok_or(AccessError::ShuttingDown)?.map_err(AccessError::Policy)?;
+    admin.forget_backup(&backup).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"backup": backup})))
 }
 

@@ -1,5 +1,6 @@
 //! Creates, changes and removes users, tokens and namespaces.
 
+use super::backups::edits_to_record;
 use super::claims::Claims;
 use super::entries::{
     Edits, MAX_REMOVED_USERS, certificate_entries, check_grant_list, check_user_name, import_edits, to_text,
@@ -12,13 +13,14 @@ use crate::auth::{
 };
 use crate::kv::MAX_TTL_MS;
 use crate::prefixes::Switch;
-use dunlin_api::{Consistency, Grant, NewToken, RestoreMarker, Role, TokenRequest, UserRequest};
+use dunlin_api::{BackupRequest, Consistency, Grant, NewToken, RestoreMarker, Role, TokenRequest, UserRequest};
 use dunlin_host::tls::client_certificate::ClientCertificate;
 use dunlin_model::base::{NodeId, WallTime};
 use dunlin_model::filter::Pointer;
 use dunlin_model::policy::{
     AUTHENTICATION_ENTRY, INHERITS_FIELD, KeyPrefix, Namespace, PolicyEdit, PolicyError, namespace_entry_name,
 };
+use dunlin_runtime::cluster::backups::entry_name;
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::cluster::control_handle::ControlHandle;
 use dunlin_runtime::cluster::reports::ReportExchange;
@@ -409,6 +411,17 @@ impl AccessAdmin {
         }
         edits.extend(import_edits(&before, credentials, self.clock.confirmed_now())?);
         self.apply_checked(checking, edits).await
+    }
+
+    /// Records that a backup has completed at `now`, without waiting until the record reaches the other nodes.
+    pub async fn record_backup(&self, backup: &BackupRequest, now: WallTime) -> Result<(), AccessError> {
+        let edits = edits_to_record(self.authenticator.rules().policies(), backup, now);
+        self.submit(edits).await
+    }
+
+    /// Removes the record of a backup if it exists, without waiting for the other nodes.
+    pub async fn forget_backup(&self, backup: &BackupRequest) -> Result<(), AccessError> {
+        self.submit(vec![(entry_name(backup.kind, &backup.prefix), PolicyEdit::Remove)]).await
     }
 
     /// Periodically removes tokens and certificates that expired more than a day ago.

@@ -2,43 +2,14 @@
 
 use dunlin_api::BackupRequest;
 use dunlin_model::base::WallTime;
-use dunlin_model::policy::{Policies, PolicyEdit, PolicyError};
+use dunlin_model::policy::{Policies, PolicyEdit};
 use dunlin_runtime::cluster::backups::{entry_name, last_backups};
-use dunlin_runtime::cluster::control_handle::ControlHandle;
-use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
 use std::cmp::Reverse;
-use std::sync::Arc;
-use tokio::sync::watch;
 
 /// Maximum number of records per kind. A further prefix displaces the oldest record, but never that of all keys.
 const MAX_RECORDS: usize = 32;
 
-/// Changes the records on this node, without waiting until they reach the others.
-#[derive(Debug)]
-pub struct BackupRecords {
-    control: ControlHandle,
-    cluster: watch::Receiver<Arc<ClusterSnapshot>>,
-}
-
-impl BackupRecords {
-    /// Creates the service, which changes policies through `control`.
-    pub(crate) fn new(control: ControlHandle, cluster: watch::Receiver<Arc<ClusterSnapshot>>) -> BackupRecords {
-        BackupRecords { control, cluster }
-    }
-
-    /// Records that a backup has completed at `now`. Returns `None` if the control thread has exited.
-    pub async fn record(&self, backup: &BackupRequest, now: WallTime) -> Option<Result<(), PolicyError>> {
-        let edits = edits_to_record(&self.cluster.borrow().policies, backup, now);
-        self.control.edit_policies(edits).await
-    }
-
-    /// Removes a record if it exists. Returns `None` if the control thread has exited.
-    pub async fn forget(&self, backup: &BackupRequest) -> Option<Result<(), PolicyError>> {
-        self.control.edit_policies(vec![(entry_name(backup.kind, &backup.prefix), PolicyEdit::Remove)]).await
-    }
-}
-
-fn edits_to_record(policies: &Policies, backup: &BackupRequest, now: WallTime) -> Vec<(String, PolicyEdit)> {
+pub(super) fn edits_to_record(policies: &Policies, backup: &BackupRequest, now: WallTime) -> Vec<(String, PolicyEdit)> {
     let mut others = last_backups(policies);
     others.retain(|other| other.kind == backup.kind && other.prefix != backup.prefix);
     others.sort_by_key(|other| Reverse((other.prefix.is_empty(), other.recorded_at.0)));

@@ -8,7 +8,6 @@ mod error;
 mod majority;
 
 pub use access_admin::AccessAdmin;
-pub use backups::BackupRecords;
 pub use claims::Claims;
 pub use error::AccessError;
 pub use majority::follow_majority;
