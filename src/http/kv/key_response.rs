@@ -8,11 +8,9 @@ use crate::protocol::values::{headers_of, inline_value, metadata_of};
 use axum::body::Body;
 use axum::response::IntoResponse;
 use dunlin_api::header::{ACKS, CONDITION, CONTEXT, EXPIRES_AT, HINTED, META_PREFIX, REVISION, SIBLINGS};
-use dunlin_api::{BatchResult, Timestamp};
+use dunlin_api::{BatchResult, Consistency, Timestamp};
 use dunlin_model::causal::Content;
-use dunlin_service::kv::{
-    Acks, ConditionMode, DEFAULT_CONTENT_TYPE, ServiceError, WriteResponse, stored_headers, user_metadata,
-};
+use dunlin_service::kv::{Acks, DEFAULT_CONTENT_TYPE, ServiceError, WriteResponse, stored_headers, user_metadata};
 use hyper::StatusCode;
 use hyper::header::{ETAG, HeaderName, HeaderValue, LAST_MODIFIED};
 use std::sync::Arc;
@@ -28,7 +26,7 @@ pub(super) struct KeyResponse {
     pub(super) modified: Option<Timestamp>,
     pub(super) expires_at: Option<Timestamp>,
     pub(super) sibling_count: Option<usize>,
-    pub(super) condition: Option<ConditionMode>,
+    pub(super) condition: Option<Consistency>,
 }
 
 #[derive(Debug, Default)]
@@ -58,6 +56,16 @@ pub(super) enum ResponseToken {
 /// Returns the content type with which a stored value is served.
 pub(super) fn content_type_of(content: &Content) -> &str {
     if content.content_type.is_empty() { DEFAULT_CONTENT_TYPE } else { &content.content_type }
+}
+
+/// Returns the value of `Dunlin-Condition`: the guarantee with which the condition of a write was checked.
+fn condition_name(consistency: Consistency) -> &'static str {
+    match consistency {
+        // Checked against a quorum read. Two concurrent writes can both pass, and then become siblings.
+        Consistency::Eventual => "best-effort",
+        // Checked atomically with the write of a strong key.
+        Consistency::Strong => "linearizable",
+    }
 }
 
 impl KeyResponse {
@@ -117,8 +125,8 @@ impl KeyResponse {
         if let Some(count) = self.sibling_count {
             response::set(response, SIBLINGS, count);
         }
-        if let Some(mode) = self.condition {
-            response::set(response, CONDITION, HeaderValue::from_static(mode.name()));
+        if let Some(consistency) = self.condition {
+            response::set(response, CONDITION, HeaderValue::from_static(condition_name(consistency)));
         }
     }
 
@@ -133,7 +141,7 @@ impl KeyResponse {
             modified: self.modified,
             expires_at: self.expires_at,
             siblings: self.sibling_count,
-            condition: self.condition.map(|mode| mode.name().into()),
+            condition: self.condition.map(|consistency| condition_name(consistency).into()),
             ..BatchResult::default()
         };
         if let Some(ResponseToken::Context(context)) = self.token {

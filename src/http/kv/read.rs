@@ -6,10 +6,8 @@ use crate::protocol::accept::{Accept, Format, MULTIPART};
 use crate::protocol::problem::Problem;
 use crate::protocol::response::to_json;
 use crate::protocol::values::{ValueEncoding, siblings_of};
-use dunlin_api::{Code, SIBLINGS_JSON, Siblings, Timestamp};
-use dunlin_service::kv::{
-    ConditionMode, KeyValueService, ReadResponse, ReadStatus, Response, Selection, ServiceError, Sibling,
-};
+use dunlin_api::{Code, Consistency, SIBLINGS_JSON, Siblings, Timestamp};
+use dunlin_service::kv::{KeyValueService, ReadResponse, ReadStatus, Response, Selection, ServiceError, Sibling};
 use hyper::StatusCode;
 
 /// Maximum total size of the values in a 409 response, in bytes. It is small because clients read an error body in full
@@ -45,7 +43,7 @@ pub(super) fn render(read: &ReadResponse<'_>, accept: &Accept, service: &KeyValu
 /// Returns the response to an operation on one key, regardless of the `Accept` header.
 pub(super) fn render_result(
     result: Result<Response<'_>, ServiceError>,
-    condition: Option<ConditionMode>,
+    condition: Option<Consistency>,
     service: &KeyValueService,
 ) -> KeyResponse {
     let mut response = match result {

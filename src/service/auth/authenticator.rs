@@ -2,7 +2,7 @@
 
 use super::caller::{AccessDenied, Caller, RulesFreshness};
 use super::credential::Credential;
-use super::password::{LoginOrigin, PasswordCheck, PasswordVerifierCache};
+use super::password::{LoginOrigin, PasswordVerifierCache};
 use super::rules::{AccessRules, User};
 use super::scoped_token::{Claims, Delegation, Visitor};
 use super::token::BearerToken;
@@ -199,12 +199,7 @@ impl Authenticator {
             return self.authenticate_token(text, now, freshness).ok_or(rejection);
         }
         if let Some((name, password)) = credentials.basic {
-            return self.authenticate_user(name, password, credentials.origin, freshness).await.map_err(|error| {
-                match error {
-                    AuthError::InvalidCredentials => rejection,
-                    other => other,
-                }
-            });
+            return self.authenticate_user(name, password, credentials.origin, freshness).await?.ok_or(rejection);
         }
         let rules = self.rules.load();
         let holder =
@@ -386,22 +381,16 @@ impl Authenticator {
         password: &[u8],
         origin: Option<&LoginOrigin>,
         freshness: RulesFreshness,
-    ) -> Result<Caller, AuthError> {
+    ) -> Result<Option<Caller>, AuthError> {
         let stored = self.rules.load().users.get(name).and_then(|user| user.password.clone());
         let check =
             self.passwords.check(stored.as_ref(), name, password, origin.unwrap_or(&LoginOrigin::default())).await;
-        match (check, stored) {
-            // The user may have changed during the check.
-            (PasswordCheck::Valid, Some(stored)) => {
-                let user =
-                    self.rules.load().users.get(name).filter(|user| user.password.as_ref() == Some(&stored)).cloned();
-                let grants = user.ok_or(AuthError::InvalidCredentials)?.grants;
-                let credential = Credential::Password { user: name.into(), salt: stored.salt().into() };
-                Ok(Caller::authenticated(credential, grants, freshness))
-            }
-            (PasswordCheck::Busy, _) => Err(AuthError::Busy),
-            _ => Err(AuthError::InvalidCredentials),
-        }
+        let is_valid = check.map_err(|_| AuthError::Busy)?;
+        let Some(stored) = stored.filter(|_| is_valid) else { return Ok(None) };
+        // The user may have changed during the check.
+        let user = self.rules.load().users.get(name).filter(|user| user.password.as_ref() == Some(&stored)).cloned();
+        let credential = Credential::Password { user: name.into(), salt: stored.salt().into() };
+        Ok(user.map(|user| Caller::authenticated(credential, user.grants, freshness)))
     }
 }
 

@@ -9,6 +9,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// Maximum length of a password in bytes.
@@ -90,14 +91,6 @@ impl LoginOrigin {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum PasswordCheck {
-    Valid,
-    Invalid,
-    /// The password was not checked in time.
-    Busy,
-}
-
 impl PasswordHash {
     /// Hashes a password, which takes about 20 ms and 19 MiB (the OWASP parameters). Returns `None` if the password is
     /// empty or longer than [`MAX_PASSWORD_BYTES`].
@@ -147,17 +140,17 @@ impl PasswordVerifierCache {
         }
     }
 
-    /// Checks `password` against `stored`. If `stored` is `None`, the check fails after the same amount of work, so
-    /// that timing does not reveal which users exist.
+    /// Checks `password` against `stored`. If `stored` is `None`, the result is false after the same amount of work, so
+    /// that timing does not reveal which users exist. Returns an error if the password was not checked in time.
     pub(super) async fn check(
         &self,
         stored: Option<&PasswordHash>,
         user: &str,
         password: &[u8],
         origin: &LoginOrigin,
-    ) -> PasswordCheck {
+    ) -> Result<bool, Elapsed> {
         if !(1..=MAX_PASSWORD_BYTES).contains(&password.len()) {
-            return PasswordCheck::Invalid;
+            return Ok(false);
         }
         let digest = self.digest(stored, password);
         // A wrong password clears the entry, because a proxy shares its connections between clients.
@@ -170,11 +163,11 @@ impl PasswordVerifierCache {
             audit.is_needed = result != Ok(true) && started.elapsed() >= THROTTLED_AFTER;
             drop(audit);
             if result != Ok(true) {
-                return result.map_or(PasswordCheck::Busy, |_| PasswordCheck::Invalid);
+                return result;
             }
         }
         *lock(&origin.verified) = Some(digest);
-        PasswordCheck::Valid
+        Ok(true)
     }
 
     /// A wrong password delays the next check even if its client disconnects.
@@ -243,15 +236,12 @@ mod tests {
                 .await
         };
         block_on(async {
-            assert_eq!(check(&stored, "wrong", 1).await, PasswordCheck::Invalid);
-            assert_eq!(check(&stored, "right", 1).await, PasswordCheck::Valid);
+            assert_eq!(check(&stored, "wrong", 1).await, Ok(false));
+            assert_eq!(check(&stored, "right", 1).await, Ok(true));
             let hashing = passwords.hashing.lock().await;
-            assert_eq!(
-                [1, 2].map(|host| check(&stored, "right", host).now_or_never()),
-                [Some(PasswordCheck::Valid), None]
-            );
+            assert_eq!([1, 2].map(|host| check(&stored, "right", host).now_or_never()), [Some(Ok(true)), None]);
             drop(hashing);
-            assert_eq!(check(&PasswordHash::of(b"other").unwrap(), "right", 1).await, PasswordCheck::Invalid);
+            assert_eq!(check(&PasswordHash::of(b"other").unwrap(), "right", 1).await, Ok(false));
         })
         .unwrap();
     }
@@ -262,11 +252,11 @@ mod tests {
         let [old, new]: [LoginOrigin; 2] = Default::default();
         let check = |password: &'static str, origin| passwords.check(Some(&stored), "bob", password.as_bytes(), origin);
         block_on(async {
-            assert_eq!(check("right", &old).await, PasswordCheck::Valid);
+            assert_eq!(check("right", &old).await, Ok(true));
             let (_hashing, started) = (passwords.hashing.lock().await, Instant::now());
             assert_eq!(check("wrong", &new).now_or_never(), None);
-            assert_eq!(check("right", &old).now_or_never(), Some(PasswordCheck::Valid));
-            assert_eq!(check("right", &new).await, PasswordCheck::Valid);
+            assert_eq!(check("right", &old).now_or_never(), Some(Ok(true)));
+            assert_eq!(check("right", &new).await, Ok(true));
             assert!(started.elapsed() >= GUESS_INTERVAL);
         })
         .unwrap();

@@ -54,5 +54,5 @@ pub use request::{
     Charging, GetRequest, KeyOrigin, ListRequest, Operation, Purpose, RequestOptions, Selection, TransactionRequest,
     Write, WriteRequest,
 };
-pub use response::{Acks, ConditionMode, ReadResponse, ReadStatus, Reply, Response, WriteResponse};
+pub use response::{Acks, ReadResponse, ReadStatus, Reply, Response, WriteResponse};
 pub use transactions::{TransactionStep, Transactions, abort_revoked_transactions};

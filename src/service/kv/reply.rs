@@ -4,7 +4,7 @@ use super::error::{ServiceError, failed, unexpected};
 use super::key_value::KeyValueService;
 use super::preconditions::{VerifiedPreconditions, WriteKind};
 use super::request::{Purpose, Selection};
-use super::response::{Acks, ConditionMode, ReadResponse, ReadStatus, Reply, Response, WriteResponse};
+use super::response::{Acks, ReadResponse, ReadStatus, Reply, Response, WriteResponse};
 use super::spans::CallSpans;
 use dunlin_api::Consistency;
 use dunlin_core::replication::{
@@ -102,7 +102,7 @@ impl<'a> ReplyBuilder<'a> {
                 if *kind == WriteKind::Delete {
                     service.quotas().on_delete(key);
                 }
-                condition = is_conditional.then_some(ConditionMode::of(consistency));
+                condition = is_conditional.then_some(consistency);
                 self.response(key, outcome)
             }
             (

@@ -21,8 +21,9 @@ pub struct Reply<T> {
     pub result: Result<T, ServiceError>,
     /// The consistency with which the core executed the request. Eventual if the request did not reach the core.
     pub consistency: Consistency,
-    /// How the condition of a write was checked. `None` if there was no condition or the request did not reach the core.
-    pub condition: Option<ConditionMode>,
+    /// The consistency with which the condition of a write was checked. `None` if there was no condition or the request
+    /// did not reach the core.
+    pub condition: Option<Consistency>,
     /// The calls to replicas, if the request set the `explain` option.
     pub explanation: Option<Explanation>,
 }
@@ -49,15 +50,6 @@ pub enum Response<'a> {
         /// One result for each operation of the executed branch.
         results: Vec<Result<Response<'a>, ServiceError>>,
     },
-}
-
-/// The guarantee with which the condition of a write was checked.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ConditionMode {
-    /// Checked against a quorum read. Two concurrent writes can both pass, and then become siblings.
-    BestEffort,
-    /// Checked atomically with the write of a strong key.
-    Linearizable,
 }
 
 /// The number of nodes that took part in a request. Displayed as `count/replicas`.
@@ -146,23 +138,6 @@ impl<'a> Response<'a> {
         match self {
             Response::Executed { succeeded, results } => (succeeded, results),
             update => (true, vec![Ok(update)]),
-        }
-    }
-}
-
-impl ConditionMode {
-    pub(super) fn of(consistency: Consistency) -> ConditionMode {
-        match consistency {
-            Consistency::Eventual => ConditionMode::BestEffort,
-            Consistency::Strong => ConditionMode::Linearizable,
-        }
-    }
-
-    /// Returns the name of the mode in the API.
-    pub fn name(self) -> &'static str {
-        match self {
-            ConditionMode::BestEffort => "best-effort",
-            ConditionMode::Linearizable => "linearizable",
         }
     }
 }

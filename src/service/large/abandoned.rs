@@ -1,12 +1,10 @@
 //! Discards the uploads of revoked credentials, and idle uploads whose quota or number is needed.
 
 use super::collection::collection_triggers;
-use super::open_uploads::OpenUploads;
-use crate::auth::{ACCESS_CHECK_INTERVAL, Authenticator, Credential};
-use crate::client::LocalClient;
-use crate::usage::Quotas;
+use super::service::LargeValues;
+use crate::auth::{ACCESS_CHECK_INTERVAL, Credential};
 use dunlin_core::client::NodeClient;
-use dunlin_core::large::{CollectionDuty, Entry, Reclaim, Upload, UploadError};
+use dunlin_core::large::{CollectionDuty, Entry, Upload, UploadError};
 use dunlin_core::usage::OpenUpload;
 use dunlin_model::base::{Key, KeyPrefix};
 use dunlin_runtime::usage::UsageExchange;
@@ -53,61 +51,50 @@ impl Demand {
     }
 }
 
-/// The task that checks the open uploads in this node's store.
-pub(super) struct AbandonedUploads {
-    pub(super) store: LocalClient,
-    pub(super) reclaim: Reclaim,
-    pub(super) authenticator: Arc<Authenticator>,
-    pub(super) quotas: Arc<Quotas>,
-    pub(super) open_uploads: Arc<OpenUploads>,
+/// Checks the open uploads in this node's store. Never returns.
+pub(super) async fn run(values: LargeValues, usage: Arc<UsageExchange>) {
+    let mut were_full = BTreeSet::new();
+    for round in 1_u64.. {
+        tokio::time::sleep(ACCESS_CHECK_INTERVAL).await;
+        let (internal_keys, _) = collection_triggers(&values.store);
+        let uploads = if internal_keys > 0 { usage.local_uploads().await } else { Vec::new() };
+        values.open_uploads.replace(&uploads);
+        let collected = uploads.iter().filter(|upload| is_collector_of(&values, upload));
+        let keys: Vec<_> = collected.map(|upload| &upload.settings.key).collect();
+        let full = values.quotas.full_namespaces(&keys).await;
+        let checks_limit = round % LIMIT_CHECK_PERIOD == 0;
+        let demand = Demand { full: &full & &were_full, refusals: values.quotas.take_refusals(), checks_limit };
+        were_full = full;
+        stream::iter(uploads).for_each_concurrent(CONCURRENCY, |upload| check(&values, upload, &demand)).await;
+    }
 }
 
-impl AbandonedUploads {
-    /// Never returns.
-    pub(super) async fn run(self, usage: Arc<UsageExchange>) {
-        let mut were_full = BTreeSet::new();
-        for round in 1_u64.. {
-            tokio::time::sleep(ACCESS_CHECK_INTERVAL).await;
-            let (internal_keys, _) = collection_triggers(&self.store);
-            let uploads = if internal_keys > 0 { usage.local_uploads().await } else { Vec::new() };
-            self.open_uploads.replace(&uploads);
-            let collected = uploads.iter().filter(|upload| self.is_collector_of(upload));
-            let keys: Vec<_> = collected.map(|upload| &upload.settings.key).collect();
-            let full = self.quotas.full_namespaces(&keys).await;
-            let checks_limit = round % LIMIT_CHECK_PERIOD == 0;
-            let demand = Demand { full: &full & &were_full, refusals: self.quotas.take_refusals(), checks_limit };
-            were_full = full;
-            stream::iter(uploads).for_each_concurrent(CONCURRENCY, |upload| self.check(upload, &demand)).await;
-        }
-    }
+fn is_collector_of(values: &LargeValues, upload: &OpenUpload) -> bool {
+    CollectionDuty::of(&values.store, &values.reclaim, &Entry::Open.key(upload.id)).is_some()
+}
 
-    fn is_collector_of(&self, upload: &OpenUpload) -> bool {
-        CollectionDuty::of(&self.store, &self.reclaim, &Entry::Open.key(upload.id)).is_some()
+async fn check(values: &LargeValues, upload: OpenUpload, demand: &Demand) {
+    // After a failure, the next check finds the upload again, or the collector finds it closed.
+    if let Err(error) = discard_if_abandoned(values, &upload, demand).await {
+        tracing::debug!(%error, "cannot discard an abandoned upload");
     }
+}
 
-    async fn check(&self, upload: OpenUpload, demand: &Demand) {
-        // After a failure, the next check finds the upload again, or the collector finds it closed.
-        if let Err(error) = self.discard_if_abandoned(&upload, demand).await {
-            tracing::debug!(%error, "cannot discard an abandoned upload");
+async fn discard_if_abandoned(values: &LargeValues, open: &OpenUpload, demand: &Demand) -> Result<(), UploadError> {
+    let key = &open.settings.key;
+    let is_revoked = values.authenticator.is_revoked(&open.settings.owner, key, values.store.now().wall)
+        && is_collector_of(values, open);
+    let owner = Credential::from_recorded(&open.settings.owner.credential);
+    let is_restore = values.authenticator.rules().restores.has_token(&owner);
+    let mut max_idle_ms = if is_restore { demand.max_idle_ms_of_restore(key) } else { demand.max_idle_ms(key) };
+    if demand.checks_limit && values.open_uploads.is_at_limit(&open.settings) {
+        max_idle_ms.get_or_insert(MAX_IDLE_MS_AFTER_REFUSAL);
+    }
+    if is_revoked || max_idle_ms.is_some() {
+        let upload = Upload::open(values.store.clone(), open.id).await?;
+        if is_revoked || Some(upload.idle_ms().await?) > max_idle_ms {
+            upload.discard().await?;
         }
     }
-
-    async fn discard_if_abandoned(&self, open: &OpenUpload, demand: &Demand) -> Result<(), UploadError> {
-        let key = &open.settings.key;
-        let is_revoked = self.authenticator.is_revoked(&open.settings.owner, key, self.store.now().wall)
-            && self.is_collector_of(open);
-        let owner = Credential::from_recorded(&open.settings.owner.credential);
-        let is_restore = self.authenticator.rules().restores.has_token(&owner);
-        let mut max_idle_ms = if is_restore { demand.max_idle_ms_of_restore(key) } else { demand.max_idle_ms(key) };
-        if demand.checks_limit && self.open_uploads.is_at_limit(&open.settings) {
-            max_idle_ms.get_or_insert(MAX_IDLE_MS_AFTER_REFUSAL);
-        }
-        if is_revoked || max_idle_ms.is_some() {
-            let upload = Upload::open(self.store.clone(), open.id).await?;
-            if is_revoked || Some(upload.idle_ms().await?) > max_idle_ms {
-                upload.discard().await?;
-            }
-        }
-        Ok(())
-    }
+    Ok(())
 }

@@ -1,11 +1,10 @@
 //! Streamed puts, reads of byte ranges, and uploads.
 
-use super::abandoned::AbandonedUploads;
-use super::collection;
 use super::open_uploads::OpenUploads;
 use super::quotas::UploadQuotas;
 use super::reader::ValueReader;
 use super::writer::{CHUNK_BYTES, ChunkWriter, STREAM_LEASE, StreamedUpload};
+use super::{abandoned, collection};
 use crate::auth::{AccessDenied, Authenticator, Caller, Credential};
 use crate::client::LocalClient;
 use crate::kv::{KeyValueService, PreparedPut, Reply, Response, ServiceError, Ttl, ValueAttributes};
@@ -40,14 +39,14 @@ const MAX_CHUNK_WRITES: usize = 16;
 const MAX_READ_AHEAD: usize = 16;
 
 /// The large values and uploads of a cluster, for the clients of one node.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct LargeValues {
-    store: LocalClient,
-    reclaim: Reclaim,
-    authenticator: Arc<Authenticator>,
-    quotas: Arc<Quotas>,
+    pub(super) store: LocalClient,
+    pub(super) reclaim: Reclaim,
+    pub(super) authenticator: Arc<Authenticator>,
+    pub(super) quotas: Arc<Quotas>,
     upload_quotas: Arc<UploadQuotas>,
-    open_uploads: Arc<OpenUploads>,
+    pub(super) open_uploads: Arc<OpenUploads>,
     max_value_bytes: usize,
     chunk_writes: FairSemaphore,
     read_ahead: FairSemaphore,
@@ -81,16 +80,7 @@ impl LargeValues {
     /// Returns the task that discards each upload whose credential may no longer write its key, or that is idle in a
     /// full namespace. It never ends.
     pub fn discard_abandoned(&self, usage: Arc<UsageExchange>) -> impl Future<Output = ()> + use<> {
-        let authenticator = Arc::clone(&self.authenticator);
-        let open_uploads = Arc::clone(&self.open_uploads);
-        AbandonedUploads {
-            store: self.store.clone(),
-            reclaim: self.reclaim.clone(),
-            authenticator,
-            quotas: Arc::clone(&self.quotas),
-            open_uploads,
-        }
-        .run(usage)
+        abandoned::run(self.clone(), usage)
     }
 
     /// Starts to delete all unused chunks without a grace period. Call it when a request does not fit.
