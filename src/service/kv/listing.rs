@@ -123,13 +123,22 @@ impl Plan {
 impl Listing {
     /// Fails if the order of the listing needs a higher cluster version or an index.
     pub(super) fn new(pager: Pager, timeout_ms: u64, node: ListingNode) -> Result<Listing, ServiceError> {
-        node.check_order(pager.query())?;
-        Ok(Listing { pager, node, timeout: Duration::from_millis(timeout_ms) })
+        let listing = Listing { pager, node, timeout: Duration::from_millis(timeout_ms) };
+        let query = listing.pager.query();
+        if let Some(order) = &query.order
+            && listing.plan() == Plan::Scan
+        {
+            let command = index_command(&listing.node.authenticator.rules().namespaces, &query.prefix, &order.field);
+            return Err(ServiceError::IndexRequired { command });
+        }
+        Ok(listing)
     }
 
     /// Returns the plan for the listing's filter and order under the current namespaces.
     pub fn plan(&self) -> Plan {
-        self.node.plan(self.pager.query())
+        let query = self.pager.query();
+        let indexes = indexes_of(self.node.authenticator.rules().namespaces.matches(&query.prefix));
+        if query.lookup(&indexes).is_some() { Plan::Index } else { Plan::Scan }
     }
 
     /// Returns the trace of the listing's calls.
@@ -228,21 +237,6 @@ impl ListingNode {
             }
         }
         key_of(uuid)
-    }
-
-    fn check_order(&self, query: &KeyQuery) -> Result<(), ServiceError> {
-        if let Some(order) = &query.order
-            && self.plan(query) == Plan::Scan
-        {
-            let command = index_command(&self.authenticator.rules().namespaces, &query.prefix, &order.field);
-            return Err(ServiceError::IndexRequired { command });
-        }
-        Ok(())
-    }
-
-    fn plan(&self, query: &KeyQuery) -> Plan {
-        let indexes = indexes_of(self.authenticator.rules().namespaces.matches(&query.prefix));
-        if query.lookup(&indexes).is_some() { Plan::Index } else { Plan::Scan }
     }
 
     async fn begin_page(&self, query: &KeyQuery, timeout: Duration) -> Result<PagePermit<'_>, ServiceError> {

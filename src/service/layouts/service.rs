@@ -200,8 +200,10 @@ impl LayoutService {
                     }
                     return Ok(self.applied(version).await);
                 }
-                Err(LayoutServiceError::Apply(error)) if retries < MAX_ACTOR_GC_RETRIES => {
-                    if !self.wait_for_actor_gc(&error).await {
+                Err(LayoutServiceError::Apply(error)) if retries < MAX_ACTOR_GC_RETRIES && is_contention(&error) => {
+                    // Only a round of actor GC justifies a retry, and it first needs time to advance.
+                    tokio::time::sleep(ACTOR_GC_RETRY_INTERVAL).await;
+                    if self.members().view.layouts.newest().actors.is_empty() {
                         return Err(error.into());
                     }
                     retries += 1;
@@ -298,15 +300,6 @@ impl LayoutService {
         result?;
         // A forced change takes the following version if it has to finish an earlier proposal.
         Ok(if force == Force::Yes { self.members().view.layouts.newest().version } else { version })
-    }
-
-    /// Returns whether a round of actor GC caused `error`, after giving that round time to advance.
-    async fn wait_for_actor_gc(&self, error: &ApplyError) -> bool {
-        if !is_contention(error) {
-            return false;
-        }
-        tokio::time::sleep(ACTOR_GC_RETRY_INTERVAL).await;
-        !self.members().view.layouts.newest().actors.is_empty()
     }
 
     /// Pauses or resumes the data transfers of layout changes in the whole cluster.

@@ -400,16 +400,12 @@ impl AccessAdmin {
                 edits.push((policy, PolicyEdit::Set(to_text(&marker)?)));
             }
         }
-        self.write_credentials(new, edits).await
-    }
-
-    async fn write_credentials(&self, credentials: StoredCredentials, mut edits: Edits) -> Result<(), AccessError> {
         let checking = self.checking.lock().await;
         let before = Arc::clone(&self.authenticator.rules());
-        if credentials.enables_authentication() {
+        if new.enables_authentication() {
             edits = self.with_authentication_on(edits);
         }
-        edits.extend(import_edits(&before, credentials, self.clock.confirmed_now())?);
+        edits.extend(import_edits(&before, new, self.clock.confirmed_now())?);
         self.apply_checked(checking, edits).await
     }
 
