@@ -69,8 +69,8 @@ pub use inspect::{
 };
 pub use key_file::NewestEntry;
 pub use listing::{
-    Candidate, CopyDetail, CopyRequest, FieldOrder, IndexStatus, KeyCopy, KeyFinder, KeyLister, KeyPage, KeyQuery,
-    KeySnapshot, ListError, MAX_OPEN_KEY_FILES, PageEnd, Search, indexes_of, is_opaque,
+    Candidate, CopyDetail, CopyRequest, FieldOrder, IndexStatus, KeyCopy, KeyFinder, KeyPage, KeyQuery, KeySnapshot,
+    ListError, MAX_OPEN_KEY_FILES, PageEnd, Search, indexes_of, is_opaque,
 };
 pub use log::Log;
 pub use log::directory::AppendError;

@@ -15,8 +15,8 @@ pub(super) struct NodeProgress {
 struct ShardProgress {
     /// The last revision reported as drained.
     drained: u64,
-    /// The last version reported as bootstrapped, and the revision of that report.
-    bootstrapped: (u64, u64),
+    /// The last version reported as bootstrapped.
+    bootstrapped: u64,
     /// The last version reported as closed.
     closed: u64,
 }
@@ -41,9 +41,9 @@ impl NodeProgress {
     /// Returns `Complete` once the last shard has bootstrapped the version.
     pub(super) fn bootstrapped(&mut self, shard: usize, revision: u64, version: u64) -> LayoutInput {
         if let Some(progress) = self.shards.get_mut(shard) {
-            progress.bootstrapped = (version, revision);
+            progress.bootstrapped = version;
         }
-        if self.shards.iter().all(|progress| progress.bootstrapped.0 == version) {
+        if self.shards.iter().all(|progress| progress.bootstrapped == version) {
             return LayoutInput::Complete { revision, version };
         }
         LayoutInput::Tick

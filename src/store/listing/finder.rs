@@ -47,7 +47,7 @@ pub fn indexes_of<'a>(namespaces: impl Iterator<Item = (&'a KeyPrefix, &'a Names
 impl<D: Disk> KeyFinder<D> {
     /// Creates a finder for the store on `disk`. It keeps at most half as many key files open as `reader` does segments.
     pub fn new(disk: Arc<D>, reader: Reader<D>) -> Self {
-        let lister = KeyLister::new(disk.clone()).with_max_open_files(reader.max_open_segments() / 2);
+        let lister = KeyLister::new(disk.clone(), reader.max_open_segments() / 2);
         KeyFinder {
             indexes: Indexes::new(disk.clone()),
             disk,

@@ -3,7 +3,7 @@
 use super::merge::Merge;
 use super::page::Selection;
 use super::snapshot::Segment;
-use super::{KeyPage, KeyQuery, KeySnapshot};
+use super::{KeyQuery, KeySnapshot};
 use crate::format::sealed::SealedSegment;
 use crate::key_file::{Descriptor, EntryPlacement, KeyFile, KeyFileError, NewestEntry, Traversal};
 use crate::merged::{Family, MergedFiles, Sources};
@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub const MAX_OPEN_KEY_FILES: usize = 128;
 
 /// Lists keys from any thread. Use one per store, because it caches key files.
-pub struct KeyLister<D: Disk> {
+pub(super) struct KeyLister<D: Disk> {
     disk: Arc<D>,
     open: Mutex<BTreeMap<u32, Open<D>>>,
     max_open_files: usize,
@@ -52,12 +52,13 @@ pub enum ListError {
 }
 
 impl<D: Disk> KeyLister<D> {
-    /// Creates a lister for the store on `disk`.
-    pub fn new(disk: Arc<D>) -> Self {
+    /// Creates a lister for the store on `disk`. It keeps at most `max_open_files` key files open, or
+    /// [`MAX_OPEN_KEY_FILES`] if that is fewer.
+    pub(super) fn new(disk: Arc<D>, max_open_files: usize) -> Self {
         KeyLister {
             disk,
             open: Mutex::default(),
-            max_open_files: MAX_OPEN_KEY_FILES,
+            max_open_files: max_open_files.min(MAX_OPEN_KEY_FILES),
             placement: Arc::new(|_| None),
             merged: MergedFiles::new(),
         }
@@ -84,23 +85,8 @@ impl<D: Disk> KeyLister<D> {
         Traversal::new(prefix, span, direction, Arc::new(move |entry| placement(split_stored_entry(entry).1)))
     }
 
-    /// Keeps at most `count` key files open, or [`MAX_OPEN_KEY_FILES`] if that is fewer.
-    pub fn with_max_open_files(self, count: usize) -> Self {
-        KeyLister { max_open_files: count.min(MAX_OPEN_KEY_FILES), ..self }
-    }
-
     /// Returns the keys in `snapshot` that are in the range of `query` and belong to a `wanted` partition. The
     /// query's filter and order are ignored; [`KeyFinder`](super::KeyFinder) applies them.
-    pub fn page(
-        &self,
-        snapshot: &KeySnapshot,
-        query: &KeyQuery,
-        wanted: &dyn Fn(PartitionId) -> bool,
-    ) -> Result<KeyPage, ListError> {
-        self.select(snapshot, query, wanted).map(Selection::into_page)
-    }
-
-    /// Returns the entries of [`Self::page`].
     pub(super) fn select(
         &self,
         snapshot: &KeySnapshot,

@@ -1,7 +1,7 @@
 //! Lists the keys of a store in order, one page at a time.
 //!
 //! ```text
-//!  Log::key_snapshot()  -->  KeyLister::page(snapshot, query)  -->  KeyPage
+//!  Log::key_snapshot()  -->  KeyFinder::page(snapshot, search)  -->  KeyPage
 //!  (on the log's thread)     (on any thread)
 //! ```
 //!
@@ -41,7 +41,8 @@ mod tests;
 pub use copies::{CopyDetail, CopyRequest, KeyCopy};
 pub use finder::{KeyFinder, indexes_of};
 pub use indexes::IndexStatus;
-pub use lister::{KeyLister, ListError, MAX_OPEN_KEY_FILES};
+use lister::KeyLister;
+pub use lister::{ListError, MAX_OPEN_KEY_FILES};
 pub use page::{Candidate, KeyPage, PageEnd};
 pub use query::{FieldOrder, KeyQuery, is_opaque};
 pub use search::Search;

@@ -1,4 +1,5 @@
-use super::{KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError, PageEnd};
+use super::page::Selection;
+use super::{KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError, MAX_OPEN_KEY_FILES, PageEnd};
 use crate::{
     Body, CodecOptions, CompactionOptions, Durability, FaultyDisk, HintBody, InitialState, MergedFiles, OpenOptions,
     Opened, Progress, Record, RecordLocation, RecordOwner, RecordRef, open,
@@ -95,7 +96,13 @@ impl Fixture {
     pub(super) fn with_options(options: OpenOptions) -> Fixture {
         let disk = Arc::new(FaultyDisk::default());
         let store = open(disk.clone(), options).unwrap();
-        Fixture { lister: KeyLister::new(disk.clone()), disk, store, live: BTreeMap::new(), counter: 0 }
+        Fixture {
+            lister: KeyLister::new(disk.clone(), MAX_OPEN_KEY_FILES),
+            disk,
+            store,
+            live: BTreeMap::new(),
+            counter: 0,
+        }
     }
 
     fn put(&mut self, key: &str) {
@@ -148,7 +155,7 @@ impl Fixture {
     }
 
     fn page(&self, snapshot: &KeySnapshot, query: &KeyQuery) -> KeyPage {
-        self.lister.page(snapshot, query, &|_| true).unwrap()
+        self.lister.select(snapshot, query, &|_| true).map(Selection::into_page).unwrap()
     }
 
     /// Collects all pages of a listing.
@@ -256,7 +263,11 @@ fn page_reports_its_end_and_filters_partitions() {
     );
     let page = fixture.page(&snapshot, &query("b", b"", 3));
     assert_eq!((names(&page), page.reach), (vec!["b1".into(), "b2".into()], PageEnd::End));
-    let page = fixture.lister.page(&snapshot, &query("", b"", 9), &|partition| partition.0 == u32::from(b'b')).unwrap();
+    let page = fixture
+        .lister
+        .select(&snapshot, &query("", b"", 9), &|partition| partition.0 == u32::from(b'b'))
+        .map(Selection::into_page)
+        .unwrap();
     assert_eq!((names(&page), page.reach), (vec!["b1".into(), "b2".into()], PageEnd::End));
 }
 
@@ -282,10 +293,10 @@ fn snapshot_is_stale_once_its_segments_are_deleted() {
         70,
         "retired files must stay until the next compaction"
     );
-    fixture.lister = KeyLister::new(fixture.disk.clone());
+    fixture.lister = KeyLister::new(fixture.disk.clone(), MAX_OPEN_KEY_FILES);
     fixture.compact();
     fixture.compact();
-    let page = fixture.lister.page(&before, &query("", b"", 99), &|_| true);
+    let page = fixture.lister.select(&before, &query("", b"", 99), &|_| true).map(Selection::into_page);
     assert_eq!(page, Err(ListError::Stale));
     assert_eq!(fixture.list("", "", 9), fixture.expected("", ""));
 }
@@ -298,7 +309,10 @@ fn corrupt_key_file_fails_the_listing() {
     (0..200).for_each(|number| fixture.put(&format!("key {number:03}")));
     let file = fixture.disk.open(&key_file_name(1)).unwrap();
     fixture.disk.write_at(&file, 100, &[0xff; 3]).unwrap();
-    let page = fixture.lister.page(&fixture.store.log.key_snapshot(), &query("", b"", 9), &|_| true);
+    let page = fixture
+        .lister
+        .select(&fixture.store.log.key_snapshot(), &query("", b"", 9), &|_| true)
+        .map(Selection::into_page);
     assert!(matches!(page, Err(ListError::Unreadable(_))), "{page:?}");
 }
 

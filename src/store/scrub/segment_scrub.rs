@@ -31,7 +31,6 @@ pub struct SegmentScrub<D: Disk> {
     stage: Stage<D>,
     /// All frames that end at or before this offset are intact.
     intact_until: u64,
-    verified_bytes: u64,
     corrupt: CorruptRecords,
 }
 
@@ -87,7 +86,6 @@ impl<D: Disk> SegmentScrub<D> {
             suspects,
             stage,
             intact_until: 0,
-            verified_bytes: 0,
             corrupt: CorruptRecords::default(),
         }
     }
@@ -97,11 +95,8 @@ impl<D: Disk> SegmentScrub<D> {
     ///
     /// An error does not indicate corruption, and the scrub can be retried later.
     pub fn step(&mut self, budget_bytes: usize) -> Result<ScrubProgress, DiskError> {
-        match &mut self.stage {
-            Stage::Frames { offset } => {
-                let offset = *offset;
-                self.verify_frames(offset, budget_bytes)
-            }
+        match self.stage {
+            Stage::Frames { offset } => self.verify_frames(offset, budget_bytes),
             Stage::Keys(_) => self.verify_entries(budget_bytes),
             Stage::Finished => Ok(ScrubProgress::Intact),
         }
@@ -110,11 +105,6 @@ impl<D: Disk> SegmentScrub<D> {
     /// Returns the number of the segment being scrubbed.
     pub fn segment(&self) -> u32 {
         self.sealed.segment
-    }
-
-    /// Returns the approximate number of bytes verified so far.
-    pub fn verified_bytes(&self) -> u64 {
-        self.verified_bytes
     }
 
     /// Clears the suspects that this scrub checked, and notes that the `corrupt` records are no longer needed.
@@ -142,7 +132,6 @@ impl<D: Disk> SegmentScrub<D> {
             let position = FramePosition { segment, generation, offset: offset as u32 };
             let Ok(header) = window.frame(position)?.map(|frame| frame.header) else { break };
             offset += header.frame_bytes() as u64;
-            self.verified_bytes += header.frame_bytes() as u64;
             if offset >= pause && offset < limit {
                 self.stage = Stage::Frames { offset };
                 return Ok(ScrubProgress::More);
@@ -187,7 +176,6 @@ impl<D: Disk> SegmentScrub<D> {
                 Err(error) => return self.key_file_failed(error),
             };
             spent += ENTRY_BYTES;
-            self.verified_bytes += ENTRY_BYTES as u64;
             let end = u64::from(entry.offset) + u64::from(entry.length);
             if end > self.intact_until || self.suspects.contains(&entry.offset) {
                 spent += entry.length as usize;
