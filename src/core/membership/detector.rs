@@ -163,7 +163,7 @@ impl Components {
         cx.schedule.postpone(paused);
         self.prober.postpone(paused);
         self.gossip.states_mut().postpone(paused);
-        cx.worsen_health(1);
+        cx.health.worsen(1);
     }
 
     fn dispatch(&mut self, cx: &mut Context<'_>, input: DetectorInput) {

@@ -24,7 +24,7 @@ mod probing;
 #[cfg(test)]
 mod tests;
 
-pub use context::{Counters, DetectorConfig, DetectorEffect, DetectorInput, Lifeguard};
+pub use context::{Counters, DetectorConfig, DetectorEffect, DetectorInput};
 pub use detector::Detector;
 pub use gossip::{MAX_DATAGRAM_BYTES, MAX_FULL_SYNC_BYTES};
 pub use members::{

@@ -3,16 +3,6 @@
 use dunlin_model::base::Random;
 use std::time::Duration;
 
-/// Whether the Lifeguard extensions are enabled: local health, suspicion timeouts that shrink with confirmations, and
-/// nacks from relays.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lifeguard {
-    /// Lifeguard is enabled. This is the default.
-    On,
-    /// Plain SWIM, for comparison. Suspicions use the minimum timeout, and local health is ignored.
-    Off,
-}
-
 /// Retry delays are multiplied by the number of members divided by this, rounded up. That keeps the retry traffic per
 /// node independent of the cluster size.
 const RETRY_SCALE_MEMBERS: usize = 8;
@@ -40,8 +30,6 @@ pub struct DetectorConfig {
     pub suspicion_multiplier: u32,
     /// The interval between full syncs with a random neighbor.
     pub full_sync_interval: Duration,
-    /// Whether the Lifeguard extensions are enabled.
-    pub lifeguard: Lifeguard,
     /// The initial delay before retrying a down member or an unresponsive seed. It doubles with each attempt.
     pub retry_base: Duration,
     /// The maximum retry delay in a small cluster. Bounds the time to notice that a network partition has healed.
@@ -61,7 +49,6 @@ impl Default for DetectorConfig {
             indirect_probes: 3,
             suspicion_multiplier: 2,
             full_sync_interval: Duration::from_secs(10),
-            lifeguard: Lifeguard::On,
             retry_base: Duration::from_millis(500),
             retry_cap: Duration::from_secs(5),
         }

@@ -5,7 +5,7 @@ mod health;
 mod io;
 mod schedule;
 
-pub use config::{DetectorConfig, Lifeguard};
+pub use config::DetectorConfig;
 pub(super) use health::Health;
 pub use io::{Counters, DetectorEffect, DetectorInput};
 pub(super) use schedule::{Schedule, Timer};
@@ -62,13 +62,6 @@ impl Context<'_> {
     pub(super) fn set_timer(&mut self, timer: Timer, at: Time) {
         if self.is_running() {
             self.schedule.set(timer, at);
-        }
-    }
-
-    /// Raises the local health score if Lifeguard is enabled.
-    pub(super) fn worsen_health(&mut self, by: u32) {
-        if self.config.lifeguard == Lifeguard::On {
-            self.health.worsen(by);
         }
     }
 }

@@ -225,7 +225,7 @@ impl MemberStates {
         cx.counters.refutations += 1;
         if is_accusation && !is_other_process {
             // A peer's probe timed out, so this node may be slow.
-            cx.worsen_health(1);
+            cx.health.worsen(1);
         }
         let own = self.roster.own();
         let own = Member { incarnation: record.incarnation.max(own.incarnation), ..own.clone() };

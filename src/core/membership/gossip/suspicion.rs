@@ -1,6 +1,6 @@
 //! The suspicion timeout, which depends on the cluster size and on the number of independent accusers.
 
-use crate::membership::context::{DetectorConfig, Lifeguard};
+use crate::membership::context::DetectorConfig;
 use dunlin_model::base::{NodeId, Time};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -43,10 +43,7 @@ impl Suspicion {
     pub(super) fn new(config: &DetectorConfig, reachable: usize, accuser: Option<NodeId>, now: Time) -> Self {
         let shortest = shortest_timeout(config.probe_interval, config.suspicion_multiplier, reachable);
         // The suspect and its first accuser cannot confirm.
-        let wanted = match config.lifeguard {
-            Lifeguard::On => CONFIRMATIONS.min(reachable.saturating_sub(2)),
-            Lifeguard::Off => 0,
-        };
+        let wanted = CONFIRMATIONS.min(reachable.saturating_sub(2));
         let limits = Limits { shortest, longest: shortest.saturating_mul(MAX_MULTIPLIER), wanted };
         Self { since: now, limits, accusers: accuser.into_iter().collect() }
     }
@@ -122,9 +119,8 @@ mod tests {
         assert_eq!([50, 1000, 10_000].map(timeout), [3400, 6600, 6600]);
     }
 
-    fn suspicion(lifeguard: Lifeguard, reachable: usize) -> Suspicion {
-        let config = DetectorConfig { lifeguard, ..DetectorConfig::default() };
-        Suspicion::new(&config, reachable, Some(NodeId(1)), Time(0))
+    fn suspicion(reachable: usize) -> Suspicion {
+        Suspicion::new(&DetectorConfig::default(), reachable, Some(NodeId(1)), Time(0))
     }
 
     fn milliseconds(suspicion: &Suspicion) -> u64 {
@@ -133,7 +129,7 @@ mod tests {
 
     #[test]
     fn distinct_confirmations_shorten_the_timeout() {
-        let mut suspicion = suspicion(Lifeguard::On, 1000);
+        let mut suspicion = suspicion(1000);
         assert_eq!(milliseconds(&suspicion), 19_800);
         assert!(!suspicion.confirm(NodeId(1)));
         let times = [2, 3, 4].map(|accuser| {
@@ -145,8 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn minimum_timeout_applies_without_confirmers_or_lifeguard() {
-        assert_eq!(milliseconds(&suspicion(Lifeguard::On, 2)), 1000);
-        assert_eq!(milliseconds(&suspicion(Lifeguard::Off, 1000)), 6600);
+    fn minimum_timeout_applies_without_confirmers() {
+        assert_eq!(milliseconds(&suspicion(2)), 1000);
     }
 }

@@ -3,7 +3,7 @@
 use super::probe::{Next, Probe};
 use super::relay::{Relay, Relays};
 use super::watch::Watch;
-use crate::membership::context::{Context, DetectorConfig, Lifeguard, Timer};
+use crate::membership::context::{Context, DetectorConfig, Timer};
 use crate::membership::gossip::Gossip;
 use crate::membership::gossip::message::{Header, MessageKind};
 use crate::membership::members::{MemberState, Proximity};
@@ -117,7 +117,7 @@ impl Prober {
         neighbor.wait_until(cx.now + limit);
         let penalty = neighbor.probe.take().map_or(0, |probe| probe.health_penalty());
         if proximity == Proximity::Near {
-            cx.worsen_health(penalty);
+            cx.health.worsen(penalty);
             gossip.states_mut().suspect(cx, node);
             Self::retry(cx, gossip, node);
         }
@@ -159,10 +159,8 @@ impl Prober {
             return;
         }
         gossip.send_to_member(cx, target, MessageKind::Ping, sequence);
-        if cx.config.lifeguard == Lifeguard::On {
-            // The nack must arrive before the requester's own ping timeout.
-            cx.set_timer(Timer::Nack(sequence), cx.now + cx.config.ping_timeout * 4 / 5);
-        }
+        // The nack must arrive before the requester's own ping timeout.
+        cx.set_timer(Timer::Nack(sequence), cx.now + cx.config.ping_timeout * 4 / 5);
     }
 
     /// Forwards an ack to the requester if it responds to a relayed ping.
