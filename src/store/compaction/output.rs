@@ -116,7 +116,7 @@ impl<F> Output<F> {
             sequences: self.sequences,
             records: self.run.len() as u64,
             bytes: self.bytes,
-            key_file: key_file.into(),
+            key_file,
             data_key: self.run.segment_key().number,
         })
     }

@@ -4,7 +4,7 @@ use super::CompactionError;
 use super::copy::key_file_failed;
 use super::source::Source;
 use crate::format::sealed::SealedSegment;
-use crate::key_file::{EntryKind, KeyEntry, KeyFile, Merge};
+use crate::key_file::{Descriptor, EntryKind, KeyEntry, KeyFile, Merge};
 use crate::{Disk, RecordOwner, Relocation};
 use std::collections::BTreeSet;
 
@@ -26,8 +26,8 @@ impl<D: Disk> Relocations<D> {
         output: &SealedSegment,
     ) -> Result<Self, CompactionError> {
         let failed = |error| CompactionError::of_key_file(output.segment, error);
-        let segment_key = source.reader.codec().keys().segment_key(output.data_key);
-        let own = KeyFile::open(source.disk.clone(), output.segment, output.generation, segment_key).map_err(failed)?;
+        let keys = source.reader.codec().keys();
+        let own = KeyFile::open_sealed(source.disk.clone(), keys, output, Descriptor::Kept).map_err(failed)?;
         let mut sources = vec![own.iter_from(&[])];
         for segment in inputs {
             sources.push(source.key_file(*segment)?.iter_from(&[]));

@@ -73,14 +73,10 @@ impl<D: Disk> Source<D> {
         let corrupt = |error| CompactionError::of_key_file(segment, error);
         let another = || corrupt(KeyFileError::Corrupt { segment, reason: "does not match the manifest" });
         let sealed = self.sealed.iter().find(|sealed| sealed.segment == segment).ok_or_else(another)?;
-        let segment_key = self.reader.codec().keys().segment_key(sealed.data_key);
         let has_descriptor = self.key_files.len() < self.reader.max_open_segments();
         let descriptor = if has_descriptor { Descriptor::Kept } else { Descriptor::PerRead };
-        let file = KeyFile::open_as(self.disk.clone(), segment, sealed.generation, segment_key, descriptor);
+        let file = KeyFile::open_sealed(self.disk.clone(), self.reader.codec().keys(), sealed, descriptor);
         let file = file.map_err(corrupt)?;
-        if sealed.key_file != file.summary().into() {
-            return Err(another());
-        }
         self.key_files.insert(segment, file.clone());
         Ok(file)
     }
@@ -110,7 +106,7 @@ impl<D: Disk> Source<D> {
             return true;
         }
         let Ok(file) = self.key_file(segment) else { return true };
-        file.may_contain(&delete.key)
+        file.may_contain(delete.key.as_bytes())
             && file.get(&delete.key).map_or(true, |found| found.iter().any(|entry| is_older(entry, delete)))
     }
 

@@ -38,8 +38,11 @@ pub(crate) struct SealedSegment {
 /// A fingerprint that identifies a segment's key file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeyFileStamp {
+    /// The number of entries.
     pub(crate) entries: u64,
+    /// The file size.
     pub(crate) bytes: u64,
+    /// The footer checksum. It covers the whole file, because it includes the checksum of every block.
     pub(crate) checksum: u32,
 }
 

@@ -6,7 +6,7 @@ use crate::codec::Codec;
 use crate::format::meta_state::MetaState;
 use crate::format::names::segment_name;
 use crate::format::sealed::SealedSegment;
-use crate::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, KeyRun, Merge};
+use crate::key_file::{Descriptor, EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, KeyRun, Merge};
 use crate::recovery::directory_scan::DirectoryScan;
 use crate::recovery::plan::RecoveryPlan;
 use crate::scrub::verify::{DecodedSegment, SealedFrames, key_file_is_intact};
@@ -216,8 +216,7 @@ impl<'a, D: Disk> Audit<'a, D> {
     }
 
     fn key_file(&self, sealed: &SealedSegment) -> Result<KeyFile<D>, OpenError> {
-        let segment_key = self.segment_key(sealed.data_key);
-        KeyFile::open(self.disk.clone(), sealed.segment, sealed.generation, segment_key)
+        KeyFile::open_sealed(self.disk.clone(), self.reader.codec().keys(), sealed, Descriptor::Kept)
             .map_err(KeyFileError::into_open_error)
     }
 
@@ -489,15 +488,16 @@ mod tests {
         change_manifest(disk, |manifest| {
             let mut sealed = manifest.sealed.get(2).unwrap().clone();
             let mut entries = Vec::new();
-            let mut cursor =
-                KeyFile::open(disk.clone(), 2, sealed.generation, SegmentKey::default()).unwrap().iter_from(&[]);
+            let mut cursor = KeyFile::open(disk.clone(), 2, sealed.generation, SegmentKey::default(), Descriptor::Kept)
+                .unwrap()
+                .iter_from(&[]);
             while let Some(entry) = cursor.next().unwrap() {
                 entries.push(entry);
             }
             change(&mut entries);
             let mut run = KeyRun::new(2, sealed.generation, SegmentKey::default());
             entries.into_iter().for_each(|entry| run.push(entry));
-            sealed.key_file = write_key_file(&**disk, &run).unwrap().into();
+            sealed.key_file = write_key_file(&**disk, &run).unwrap();
             manifest.sealed.put(sealed);
         });
     }

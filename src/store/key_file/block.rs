@@ -65,7 +65,7 @@ impl BlockBuilder {
         let has_segment = if segment.is_some() { HAS_SEGMENT } else { 0 };
         let has_partition_key = if entry.key.partition_key().is_some() { HAS_PARTITION_KEY } else { 0 };
         let has_summary = if entry.summary.is_some() { HAS_SUMMARY } else { 0 };
-        self.bytes.push(byte_of(entry.kind) | has_hash | has_size | has_segment | has_partition_key | has_summary);
+        self.bytes.push(entry.kind as u8 | has_hash | has_size | has_segment | has_partition_key | has_summary);
         if let Some(partition_key) = entry.key.partition_key() {
             put_varint(&mut self.bytes, partition_key.encode().into());
         }
@@ -169,16 +169,6 @@ fn take_entry<'a>(rest: &mut &'a [u8], lowest: Sequence) -> Option<(usize, &'a [
 
 fn take_u32(rest: &mut &[u8]) -> Option<u32> {
     u32::try_from(take_varint(rest)?).ok()
-}
-
-fn byte_of(kind: EntryKind) -> u8 {
-    match kind {
-        EntryKind::Live => 1,
-        EntryKind::LiveWithResidual => 2,
-        EntryKind::Tombstone => 3,
-        EntryKind::TombstoneWithResidual => 4,
-        EntryKind::Hint => 5,
-    }
 }
 
 fn kind_of(byte: u8) -> Option<EntryKind> {

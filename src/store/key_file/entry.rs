@@ -26,18 +26,18 @@ pub(crate) struct KeyEntry {
     pub(crate) summary: Option<Summary>,
 }
 
-/// The kind of record that an entry describes.
+/// The kind of record that an entry describes. Key files store the discriminant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EntryKind {
     /// An object with live versions and no residual context.
-    Live,
+    Live = 1,
     /// An object with live versions and a residual context.
-    LiveWithResidual,
+    LiveWithResidual = 2,
     /// A tombstone without a residual context.
-    Tombstone,
+    Tombstone = 3,
     /// A tombstone with a residual context. It stays in the index until the clock covers that context.
-    TombstoneWithResidual,
-    Hint,
+    TombstoneWithResidual = 4,
+    Hint = 5,
 }
 
 impl EntryKind {

@@ -1,10 +1,10 @@
 //! The header, footer and checksums of a key file.
 
+use super::KeyFileError;
 use super::filter::LINE_BYTES;
 use crate::cipher::CipherPosition;
 use crate::format::bytes::{u32_at, u64_at};
 use crate::format::names::{index_file_name, key_file_name, merged_file_name};
-use crate::format::sealed::KeyFileStamp;
 use crate::{FileName, Sequence};
 use dunlin_model::filter::split_stored_entry;
 
@@ -61,17 +61,6 @@ pub(super) struct PartPosition {
     pub(super) offset: u64,
 }
 
-/// The reason a key file header is invalid.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum HeaderError {
-    /// The header is truncated or corrupt.
-    Corrupt,
-    /// The header is intact but has a different segment, generation or data key.
-    Mismatch,
-    /// The header is intact but has an unsupported format version.
-    UnknownFormat(u32),
-}
-
 /// The offsets of a key file's parts, and statistics of its entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Footer {
@@ -118,17 +107,20 @@ pub(super) fn encode_header(segment: u32, generation: u64, data_key: u8) -> Vec<
 }
 
 /// Checks that `bytes` is a valid header for this segment, generation and data key.
-pub(super) fn check_header(bytes: &[u8], segment: u32, generation: u64, data_key: u8) -> Result<(), HeaderError> {
+pub(super) fn check_header(bytes: &[u8], segment: u32, generation: u64, data_key: u8) -> Result<(), KeyFileError> {
     let sum = bytes.get(..HEADER_CHECKSUM_AT).map(crc32c::crc32c);
     let intact = bytes.starts_with(MAGIC) && sum.is_some() && u32_at(bytes, HEADER_CHECKSUM_AT) == sum;
     match u32_at(bytes, 8) {
         Some(FORMAT) if intact => {}
-        Some(format) if intact => return Err(HeaderError::UnknownFormat(format)),
-        _ => return Err(HeaderError::Corrupt),
+        Some(format) if intact => return Err(KeyFileError::UnknownFormat { segment, format }),
+        _ => return Err(KeyFileError::Corrupt { segment, reason: "the header is invalid" }),
     }
     let ours =
         u32_at(bytes, 12) == Some(segment) && u64_at(bytes, 16) == Some(generation) && bytes.get(24) == Some(&data_key);
-    if ours { Ok(()) } else { Err(HeaderError::Mismatch) }
+    if !ours {
+        return Err(KeyFileError::Corrupt { segment, reason: "the file belongs to another segment or generation" });
+    }
+    Ok(())
 }
 
 impl Footer {
@@ -158,31 +150,5 @@ impl Footer {
         let filter_bytes = footer_at.checked_sub(self.filter_at);
         (HEADER_BYTES as u64..=self.filter_at).contains(&self.index_at)
             && filter_bytes.is_some_and(|bytes| bytes % LINE_BYTES as u64 == 0)
-    }
-
-    /// Returns the summary of a file with this footer.
-    pub(super) fn summary(&self, bytes: u64, checksum: u32) -> KeyFileSummary {
-        KeyFileSummary { entries: self.entries, bytes, checksum, lowest: self.lowest, highest: self.highest }
-    }
-}
-
-/// Statistics and checksum of a key file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct KeyFileSummary {
-    /// The number of entries.
-    pub(crate) entries: u64,
-    /// The file size.
-    pub(crate) bytes: u64,
-    /// The footer checksum. It covers the whole file, because it includes the checksum of every block.
-    pub(crate) checksum: u32,
-    /// The lowest sequence number among the entries, or 0 if there are none.
-    pub(crate) lowest: Sequence,
-    /// The highest sequence number among the entries, or 0 if there are none.
-    pub(crate) highest: Sequence,
-}
-
-impl From<KeyFileSummary> for KeyFileStamp {
-    fn from(summary: KeyFileSummary) -> Self {
-        KeyFileStamp { entries: summary.entries, bytes: summary.bytes, checksum: summary.checksum }
     }
 }

@@ -4,14 +4,12 @@ use super::block::Block;
 use super::block_list::BlockList;
 use super::cursor::Blocks;
 use super::filter::{LINE_BYTES, key_hash, line_allows, line_of, line_position};
-use super::layout::{
-    FOOTER_BYTES, FOOTER_CHECKSUM_AT, FileKind, Footer, HEADER_BYTES, HeaderError, KeyFileSummary, PartPosition,
-    check_header,
-};
+use super::layout::{FOOTER_BYTES, FOOTER_CHECKSUM_AT, FileKind, Footer, HEADER_BYTES, PartPosition, check_header};
 use super::{KeyCursor, KeyEntry, KeyFileError};
-use crate::cipher::SegmentKey;
+use crate::cipher::{DataKeys, SegmentKey};
 use crate::format::bytes::u32_at;
 use crate::format::names::key_file_name;
+use crate::format::sealed::{KeyFileStamp, SealedSegment};
 use crate::{Disk, DiskError, Sequence};
 use dunlin_model::base::varint::{take_bytes, take_varint};
 use dunlin_model::base::{Key, Random};
@@ -32,7 +30,7 @@ pub(crate) struct KeyFile<D: Disk> {
 pub(super) struct Parts<D: Disk> {
     bytes: Bytes<D>,
     footer: Footer,
-    summary: KeyFileSummary,
+    summary: KeyFileStamp,
     blocks: BlockList,
     /// The segments of a merged file, or the definitions of an index file.
     list: Vec<u8>,
@@ -50,7 +48,7 @@ pub(crate) enum Descriptor {
 /// The verified parts of a key file, excluding its blocks and its filter.
 struct Metadata {
     footer: Footer,
-    summary: KeyFileSummary,
+    summary: KeyFileStamp,
     /// The block index as stored, possibly encrypted.
     index: Vec<u8>,
 }
@@ -79,16 +77,6 @@ impl<D: Disk> KeyFile<D> {
         segment: u32,
         generation: u64,
         segment_key: SegmentKey,
-    ) -> Result<Self, KeyFileError> {
-        Self::open_as(disk, segment, generation, segment_key, Descriptor::Kept)
-    }
-
-    /// Like [`KeyFile::open`], with a choice of whether to keep the file descriptor.
-    pub(crate) fn open_as(
-        disk: Arc<D>,
-        segment: u32,
-        generation: u64,
-        segment_key: SegmentKey,
         descriptor: Descriptor,
     ) -> Result<Self, KeyFileError> {
         let file = disk.open(&key_file_name(segment))?;
@@ -98,6 +86,20 @@ impl<D: Disk> KeyFile<D> {
             parts.bytes.file = None;
         }
         Ok(KeyFile { parts: Arc::new(parts) })
+    }
+
+    /// Opens a sealed segment's key file and checks it against the manifest.
+    pub(crate) fn open_sealed(
+        disk: Arc<D>,
+        keys: &DataKeys,
+        sealed: &SealedSegment,
+        descriptor: Descriptor,
+    ) -> Result<Self, KeyFileError> {
+        let file = Self::open(disk, sealed.segment, sealed.generation, keys.segment_key(sealed.data_key), descriptor)?;
+        if sealed.key_file != file.summary() {
+            return Err(file.parts.corrupt("does not match the manifest"));
+        }
+        Ok(file)
     }
 
     /// Opens a segment's index file, and returns it with its encoded list of ids. It takes no file descriptor between reads.
@@ -134,26 +136,21 @@ impl<D: Disk> KeyFile<D> {
         segment: u32,
         generation: u64,
         segment_key: SegmentKey,
-    ) -> Result<KeyFileSummary, KeyFileError> {
+    ) -> Result<KeyFileStamp, KeyFileError> {
         let file = Some(disk.open(&key_file_name(segment))?);
         let bytes = Bytes { disk, file, kind: FileKind::Keys, segment, generation, segment_key };
         bytes.read_metadata().map(|metadata| metadata.summary)
     }
 
     /// Returns the summary to compare with the manifest.
-    pub(crate) fn summary(&self) -> KeyFileSummary {
+    pub(crate) fn summary(&self) -> KeyFileStamp {
         self.parts.summary
     }
 
-    /// Returns whether the file may hold `key`. `false` is certain. `true` is also returned for about 1% of absent
-    /// keys, and when the filter is unreadable.
-    pub(crate) fn may_contain(&self, key: &Key) -> bool {
-        self.parts.filter_allows(key_hash(&self.parts.bytes.segment_key, key.as_bytes())).unwrap_or(true)
-    }
-
-    /// Like [`KeyFile::may_contain`], for a term of an index file.
-    pub(crate) fn may_contain_term(&self, term: &[u8]) -> bool {
-        self.parts.filter_allows(key_hash(&self.parts.bytes.segment_key, term)).unwrap_or(true)
+    /// Returns whether the file may hold `key`, which is a term in an index file. `false` is certain. `true` is also
+    /// returned for about 1% of absent keys, and when the filter is unreadable.
+    pub(crate) fn may_contain(&self, key: &[u8]) -> bool {
+        self.parts.filter_allows(key_hash(&self.parts.bytes.segment_key, key)).unwrap_or(true)
     }
 
     /// Returns all entries of `key`, newest first.
@@ -266,8 +263,7 @@ impl<D: Disk> Bytes<D> {
     /// Reads the header, block index, filter and footer, and verifies their checksum.
     fn read_metadata(&self) -> Result<Metadata, KeyFileError> {
         let header = self.read(0, HEADER_BYTES as u64)?;
-        check_header(&header, self.segment, self.generation, self.segment_key.number)
-            .map_err(|error| self.header_error(error))?;
+        check_header(&header, self.segment, self.generation, self.segment_key.number)?;
         let length = self.with_file(|disk, file| disk.len(file))?;
         let footer_at = length
             .checked_sub(FOOTER_BYTES as u64)
@@ -284,7 +280,7 @@ impl<D: Disk> Bytes<D> {
         if u32_at(&footer_bytes, FOOTER_CHECKSUM_AT) != Some(checksum) {
             return Err(self.corrupt("footer checksum mismatch"));
         }
-        Ok(Metadata { footer, summary: footer.summary(length, checksum), index })
+        Ok(Metadata { footer, summary: KeyFileStamp { entries: footer.entries, bytes: length, checksum }, index })
     }
 
     /// Reads exactly `length` bytes at `offset`.
@@ -330,13 +326,5 @@ impl<D: Disk> Bytes<D> {
 
     fn corrupt(&self, reason: &'static str) -> KeyFileError {
         KeyFileError::Corrupt { segment: self.segment, reason }
-    }
-
-    fn header_error(&self, error: HeaderError) -> KeyFileError {
-        match error {
-            HeaderError::Corrupt => self.corrupt("the header is invalid"),
-            HeaderError::Mismatch => self.corrupt("the file belongs to another segment or generation"),
-            HeaderError::UnknownFormat(format) => KeyFileError::UnknownFormat { segment: self.segment, format },
-        }
     }
 }

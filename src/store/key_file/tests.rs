@@ -1,8 +1,8 @@
 //! Tests key files against a sorted list as the model, and under corruption and I/O errors.
 
 use super::block::BLOCK_BYTES;
-use super::layout::{FOOTER_BYTES, HEADER_BYTES};
-use super::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, KeyRun, Merge, write_key_file};
+use super::layout::{FOOTER_BYTES, Footer, HEADER_BYTES};
+use super::{Descriptor, EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, KeyRun, Merge, write_key_file};
 use crate::cipher::SegmentKey;
 use crate::format::names::{key_file_name, segment_of_key_file};
 use crate::{Disk, DiskError, DiskErrorKind, FaultyDisk, MemoryDisk, Sequence};
@@ -64,7 +64,7 @@ fn sorted(mut entries: Vec<KeyEntry>) -> Vec<KeyEntry> {
 fn file_of(entries: &[KeyEntry]) -> KeyFile<MemoryDisk> {
     let disk = Arc::new(MemoryDisk::default());
     let summary = write_key_file(&*disk, &run_of(SEGMENT, entries)).unwrap();
-    let file = KeyFile::open(disk, SEGMENT, GENERATION, SegmentKey::default()).unwrap();
+    let file = KeyFile::open(disk, SEGMENT, GENERATION, SegmentKey::default(), Descriptor::Kept).unwrap();
     assert_eq!((file.summary(), file.iter_from(&[]).segment()), (summary, SEGMENT));
     file
 }
@@ -77,9 +77,17 @@ fn drained<D: Disk>(mut cursor: KeyCursor<D>) -> Result<Vec<KeyEntry>, KeyFileEr
     Ok(entries)
 }
 
+/// Returns the footer of a key file with `entries`.
+fn footer_of(entries: &[KeyEntry]) -> Footer {
+    let disk = MemoryDisk::default();
+    write_key_file(&disk, &run_of(SEGMENT, entries)).unwrap();
+    let bytes = contents(&disk);
+    Footer::decode(&bytes[bytes.len() - FOOTER_BYTES..]).unwrap()
+}
+
 /// Opens the key file and reads all entries.
 fn read_all<D: Disk>(disk: Arc<D>) -> Result<Vec<KeyEntry>, KeyFileError> {
-    drained(KeyFile::open(disk, SEGMENT, GENERATION, SegmentKey::default())?.iter_from(&[]))
+    drained(KeyFile::open(disk, SEGMENT, GENERATION, SegmentKey::default(), Descriptor::Kept)?.iter_from(&[]))
 }
 
 /// Generates keys of 1 to 1,024 bytes, many with shared prefixes.
@@ -125,7 +133,7 @@ proptest! {
                 prop_assert_eq!(sorted(of_run.collect()), from(at));
             }
             let of_key: Vec<_> = model.iter().filter(|entry| entry.key == start).cloned().collect();
-            prop_assert!(of_key.is_empty() || file.may_contain(&start));
+            prop_assert!(of_key.is_empty() || file.may_contain(start.as_bytes()));
             prop_assert_eq!(file.get(&start).unwrap(), of_key);
         }
     }
@@ -137,8 +145,9 @@ proptest! {
         let sequences = || entries.iter().map(|entry| entry.sequence);
         prop_assert_eq!(summary.entries, entries.len() as u64);
         prop_assert_eq!(summary.bytes, contents(&disk).len() as u64);
-        prop_assert_eq!(summary.lowest, sequences().min().unwrap_or_default());
-        prop_assert_eq!(summary.highest, sequences().max().unwrap_or_default());
+        let footer = footer_of(&entries);
+        prop_assert_eq!(footer.lowest, sequences().min().unwrap_or_default());
+        prop_assert_eq!(footer.highest, sequences().max().unwrap_or_default());
     }
 
     #[test]
@@ -155,7 +164,7 @@ proptest! {
             write_key_file(&*disk, run).unwrap();
         }
         let sources = || runs.iter().flat_map(|run| match in_files >> run.segment() & 1 {
-            1 => vec![KeyFile::open(disk.clone(), run.segment(), GENERATION, SegmentKey::default()).unwrap().iter_from(&[])],
+            1 => vec![KeyFile::open(disk.clone(), run.segment(), GENERATION, SegmentKey::default(), Descriptor::Kept).unwrap().iter_from(&[])],
             _ => run.cursors_from(&[]).collect(),
         }).collect();
         let mut merge = Merge::<MemoryDisk>::new(sources()).unwrap();
@@ -177,7 +186,7 @@ fn lookup_returns_entries_that_span_blocks() {
     let model = sorted(entries);
     for wanted in model.iter().map(|entry| &entry.key).collect::<BTreeSet<_>>() {
         let of_key: Vec<_> = model.iter().filter(|entry| entry.key == *wanted).cloned().collect();
-        assert!(file.may_contain(wanted));
+        assert!(file.may_contain(wanted.as_bytes()));
         assert_eq!(file.get(wanted).unwrap(), of_key);
     }
 }
@@ -185,9 +194,9 @@ fn lookup_returns_entries_that_span_blocks() {
 #[test]
 fn empty_file_holds_no_key() {
     let file = file_of(&[]);
-    let summary = file.summary();
-    assert_eq!((summary.entries, summary.lowest, summary.highest), (0, Sequence(0), Sequence(0)));
-    assert!(!file.may_contain(&key("a")));
+    let footer = footer_of(&[]);
+    assert_eq!((file.summary().entries, footer.lowest, footer.highest), (0, Sequence(0), Sequence(0)));
+    assert!(!file.may_contain(key("a").as_bytes()));
     assert_eq!((file.get(&key("a")), drained(file.iter_from(&[]))), (Ok(vec![]), Ok(vec![])));
     assert!(Merge::<MemoryDisk>::new(vec![]).unwrap().next().unwrap().is_none());
 }
@@ -197,8 +206,8 @@ fn filter_has_no_false_negatives_and_few_false_positives() {
     let named = |kind: &str, n: u64| key(format!("user:{kind}:{n:09}").into_bytes());
     let entries: Vec<_> = (1..=30_000).map(|n| entry(named("there", n), n)).collect();
     let file = file_of(&entries);
-    assert!(entries.iter().all(|entry| file.may_contain(&entry.key)));
-    let wrong = (0..10_000).filter(|n| file.may_contain(&named("absent", *n))).count();
+    assert!(entries.iter().all(|entry| file.may_contain(entry.key.as_bytes())));
+    let wrong = (0..10_000).filter(|n| file.may_contain(named("absent", *n).as_bytes())).count();
     assert!(wrong <= 200, "{wrong} in 10,000");
 }
 
@@ -312,12 +321,12 @@ fn bit_flip_after_opening_is_detected_or_harmless() {
     let model = sorted(small_entries());
     for bit in 0..bytes.len() * 8 {
         let disk = disk_with(&bytes);
-        let file = KeyFile::open(disk.clone(), SEGMENT, GENERATION, SegmentKey::default()).unwrap();
+        let file = KeyFile::open(disk.clone(), SEGMENT, GENERATION, SegmentKey::default(), Descriptor::Kept).unwrap();
         let handle = disk.open(&key_file_name(SEGMENT)).unwrap();
         disk.write_at(&handle, bit as u64 / 8, &[bytes[bit / 8] ^ 1 << (bit % 8)]).unwrap();
         let read = drained(file.iter_from(&[]));
         assert!(is_corrupt(&read) || read.as_ref() == Ok(&model), "bit {bit}");
-        assert!(model.iter().all(|entry| file.may_contain(&entry.key)), "bit {bit}");
+        assert!(model.iter().all(|entry| file.may_contain(entry.key.as_bytes())), "bit {bit}");
         let found = file.get(&model[0].key);
         assert_eq!(is_corrupt(&found), is_corrupt(&read), "bit {bit}");
     }
@@ -352,11 +361,11 @@ fn stale_block_is_detected() {
 #[test]
 fn file_of_another_segment_or_generation_is_corrupt() {
     let disk = disk_with(&small_file());
-    assert!(is_corrupt(&KeyFile::open(disk.clone(), SEGMENT, GENERATION + 1, SegmentKey::default())));
+    assert!(is_corrupt(&KeyFile::open(disk.clone(), SEGMENT, GENERATION + 1, SegmentKey::default(), Descriptor::Kept)));
     disk.rename(&key_file_name(SEGMENT), &key_file_name(SEGMENT + 1)).unwrap();
-    let opened = KeyFile::open(disk.clone(), SEGMENT + 1, GENERATION, SegmentKey::default());
+    let opened = KeyFile::open(disk.clone(), SEGMENT + 1, GENERATION, SegmentKey::default(), Descriptor::Kept);
     assert!(matches!(opened, Err(KeyFileError::Corrupt { segment, .. }) if segment == SEGMENT + 1));
-    let missing = KeyFile::open(disk, SEGMENT, GENERATION, SegmentKey::default());
+    let missing = KeyFile::open(disk, SEGMENT, GENERATION, SegmentKey::default(), Descriptor::Kept);
     assert!(matches!(missing, Err(KeyFileError::Disk(DiskError { kind: DiskErrorKind::NotFound, .. }))));
 }
 
@@ -413,11 +422,11 @@ fn failed_read_is_reported_and_skips_no_entry() {
     write_key_file(&*disk, &run_of(SEGMENT, &entries)).unwrap();
     disk.fail_calls(0..u64::MAX, DiskErrorKind::Failed);
     assert!(matches!(
-        KeyFile::open(disk.clone(), SEGMENT, GENERATION, SegmentKey::default()),
+        KeyFile::open(disk.clone(), SEGMENT, GENERATION, SegmentKey::default(), Descriptor::Kept),
         Err(KeyFileError::Disk(_))
     ));
     disk.intercept(|_, _| None);
-    let file = KeyFile::open(disk.clone(), SEGMENT, GENERATION, SegmentKey::default()).unwrap();
+    let file = KeyFile::open(disk.clone(), SEGMENT, GENERATION, SegmentKey::default(), Descriptor::Kept).unwrap();
     let mut cursor = file.iter_from(&[]);
     let mut read = Vec::new();
     disk.fail_calls(3..5, DiskErrorKind::Failed);
@@ -433,7 +442,7 @@ fn failed_read_is_reported_and_skips_no_entry() {
     assert!(read == model);
     disk.fail_calls(0..u64::MAX, DiskErrorKind::Failed);
     assert!(matches!(file.get(&model[0].key), Err(KeyFileError::Disk(_))));
-    assert!(file.may_contain(&key("certainly absent")), "an unreadable filter must not rule out any key");
+    assert!(file.may_contain(key("certainly absent").as_bytes()), "an unreadable filter must not rule out any key");
 }
 
 #[test]
@@ -441,7 +450,7 @@ fn merge_repeats_its_first_error() {
     let entries = many_entries();
     let disk = Arc::new(FaultyDisk::default());
     write_key_file(&*disk, &run_of(SEGMENT, &entries)).unwrap();
-    let file = KeyFile::open(disk.clone(), SEGMENT, GENERATION, SegmentKey::default()).unwrap();
+    let file = KeyFile::open(disk.clone(), SEGMENT, GENERATION, SegmentKey::default(), Descriptor::Kept).unwrap();
     let own = run_of(SEGMENT + 1, &small_entries());
     let mut merge = Merge::new([file.iter_from(&[])].into_iter().chain(own.cursors_from(&[])).collect()).unwrap();
     disk.fail_calls(2..3, DiskErrorKind::Failed);

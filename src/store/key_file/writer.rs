@@ -2,10 +2,11 @@
 
 use super::block::{BLOCK_BYTES, BlockBuilder, shared_bytes};
 use super::filter::{Filter, key_hash};
-use super::layout::{FileKind, Footer, KeyFileSummary, PartPosition, encode_header};
+use super::layout::{FileKind, Footer, PartPosition, encode_header};
 use super::{KeyEntry, KeyRun};
 use crate::cipher::SegmentKey;
 use crate::disk::files::remove_if_exists;
+use crate::format::sealed::KeyFileStamp;
 use crate::{Disk, DiskError, Sequence};
 use dunlin_model::base::Key;
 use dunlin_model::base::varint::put_varint;
@@ -34,12 +35,12 @@ pub(crate) struct KeyFileWriter<D: Disk> {
 
 /// Writes and syncs the key file of the run's segment, replacing any existing one. The caller must sync the directory.
 /// On failure, the incomplete file is deleted.
-pub(crate) fn write_key_file<D: Disk>(disk: &D, run: &KeyRun) -> Result<KeyFileSummary, DiskError> {
+pub(crate) fn write_key_file<D: Disk>(disk: &D, run: &KeyRun) -> Result<KeyFileStamp, DiskError> {
     write_run(disk, run, Vec::new())
 }
 
 /// Like [`write_key_file`] for the run of an index, but without a sync. `id_list` is stored without being interpreted.
-pub(crate) fn write_index_file<D: Disk>(disk: &D, run: &KeyRun, id_list: &[u8]) -> Result<KeyFileSummary, DiskError> {
+pub(crate) fn write_index_file<D: Disk>(disk: &D, run: &KeyRun, id_list: &[u8]) -> Result<KeyFileStamp, DiskError> {
     write_run(disk, run, with_length(id_list))
 }
 
@@ -51,7 +52,7 @@ fn with_length(list: &[u8]) -> Vec<u8> {
 }
 
 /// `list` precedes the block index.
-fn write_run<D: Disk>(disk: &D, run: &KeyRun, list: Vec<u8>) -> Result<KeyFileSummary, DiskError> {
+fn write_run<D: Disk>(disk: &D, run: &KeyRun, list: Vec<u8>) -> Result<KeyFileStamp, DiskError> {
     let name = run.kind().name(run.segment(), run.generation());
     remove_if_exists(disk, &name)?;
     let file = disk.create(&name)?;
@@ -63,7 +64,7 @@ fn write_run<D: Disk>(disk: &D, run: &KeyRun, list: Vec<u8>) -> Result<KeyFileSu
     written
 }
 
-fn write_parts<D: Disk>(disk: &D, file: D::File, run: &KeyRun, list: Vec<u8>) -> Result<KeyFileSummary, DiskError> {
+fn write_parts<D: Disk>(disk: &D, file: D::File, run: &KeyRun, list: Vec<u8>) -> Result<KeyFileStamp, DiskError> {
     let (lowest, keys) = statistics(run.entries::<D>());
     let mut writer = KeyFileWriter::new(file, run.segment(), run.generation(), run.segment_key().clone(), lowest);
     writer.index = list;
@@ -130,11 +131,11 @@ impl<D: Disk> KeyFileWriter<D> {
     }
 
     /// Completes a merged file, without syncing it.
-    pub(crate) fn finish(mut self, disk: &D) -> Result<KeyFileSummary, DiskError> {
+    pub(crate) fn finish(mut self, disk: &D) -> Result<KeyFileStamp, DiskError> {
         self.finish_with(disk, Filter::for_keys(0))
     }
 
-    fn finish_with(&mut self, disk: &D, filter: Filter) -> Result<KeyFileSummary, DiskError> {
+    fn finish_with(&mut self, disk: &D, filter: Filter) -> Result<KeyFileStamp, DiskError> {
         if !self.block.bytes.is_empty() {
             self.end_block();
         }
@@ -149,7 +150,7 @@ impl<D: Disk> KeyFileWriter<D> {
         let checksum = crc32c::crc32c_append(self.header_checksum, self.pending.get(start..).unwrap_or_default());
         self.pending.extend(checksum.to_le_bytes());
         self.flush(disk)?;
-        Ok(self.footer.summary(self.written.offset, checksum))
+        Ok(KeyFileStamp { entries: self.footer.entries, bytes: self.written.offset, checksum })
     }
 
     /// Buffers the current block and completes its entry in the block index.

@@ -81,7 +81,7 @@ impl<D: Disk> IndexReader<'_, D> {
     pub(super) fn keys_of_term(&self, term: &[u8], traversal: &Traversal) -> Result<Merge<D>, KeyFileError> {
         let header = entry_header(self.id, term);
         let stored_term = [header.as_slice(), term].concat();
-        self.merge(&traversal.within(&header), |file| file.may_contain_term(&stored_term))
+        self.merge(&traversal.within(&header), |file| file.may_contain(&stored_term))
     }
 
     pub(super) fn entries(&self, traversal: &Traversal) -> Result<Merge<D>, KeyFileError> {

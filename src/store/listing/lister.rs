@@ -168,20 +168,14 @@ impl<D: Disk> KeyLister<D> {
             .filter(|open| open.generation == sealed.generation)
             .map(|open| open.file.clone());
         // Ignore the cached file if it has been rebuilt with different contents.
-        if let Some(file) = known.filter(|file| sealed.key_file == file.summary().into()) {
+        if let Some(file) = known.filter(|file| sealed.key_file == file.summary()) {
             return Ok(file);
         }
         let kept = self.lock().values().filter(|open| open.descriptor == Descriptor::Kept).count();
         let descriptor = if kept < self.max_open_files { Descriptor::Kept } else { Descriptor::PerRead };
-        let segment = sealed.segment;
-        let generation = sealed.generation;
         // Open without holding the lock, so that other listings continue.
-        let segment_key = snapshot.codec.keys().segment_key(sealed.data_key);
-        let file = KeyFile::open_as(self.disk.clone(), segment, generation, segment_key, descriptor)?;
-        if sealed.key_file != file.summary().into() {
-            return Err(KeyFileError::Corrupt { segment, reason: "does not match the manifest" });
-        }
-        self.lock().insert(segment, Open { generation, descriptor, file: file.clone() });
+        let file = KeyFile::open_sealed(self.disk.clone(), snapshot.codec.keys(), sealed, descriptor)?;
+        self.lock().insert(sealed.segment, Open { generation: sealed.generation, descriptor, file: file.clone() });
         Ok(file)
     }
 

@@ -149,7 +149,7 @@ impl ManifestStore {
             sealed.through = sealed.through.max(tail.highest());
             sealed.first_tail = tail.segment + 1;
             let key_file = write_key_file(disk, &tail.run)?;
-            sealed.put(tail.sealed(key_file.into()));
+            sealed.put(tail.sealed(key_file));
         }
         let votes = encrypt_votes(&meta_state.votes, sealed.through, &key);
         sealed.checkpoint = Some(Checkpoint::of(&meta_state, sealed.through, votes).write(disk)?);

@@ -53,6 +53,6 @@ impl SealTask {
             }
         };
         disk.sync_dir()?;
-        Ok(SealResult { segment: self.tail.sealed(key_file.into()), after, through, checkpoint })
+        Ok(SealResult { segment: self.tail.sealed(key_file), after, through, checkpoint })
     }
 }

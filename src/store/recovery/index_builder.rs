@@ -193,14 +193,10 @@ impl Newest {
 /// Returns cursors over the key entries of all segments, sealed or not.
 fn sources<D: Disk>(log: &LogView<'_, D>) -> Result<Vec<KeyCursor<D>>, KeyFileError> {
     let mut sources = Vec::new();
+    let keys = log.directory.reader().codec().keys();
     for sealed in &log.sealed.segments {
-        let segment_key = log.directory.reader().codec().keys().segment_key(sealed.data_key);
         // A large store has more segments than the process may have open files.
-        let disk = log.directory.shared_disk();
-        let file = KeyFile::open_as(disk, sealed.segment, sealed.generation, segment_key, Descriptor::PerRead)?;
-        if sealed.key_file != file.summary().into() {
-            return Err(KeyFileError::Corrupt { segment: sealed.segment, reason: "does not match the manifest" });
-        }
+        let file = KeyFile::open_sealed(log.directory.shared_disk(), keys, sealed, Descriptor::PerRead)?;
         sources.push(file.iter_from(&[]));
     }
     sources.extend(log.writer.tails().flat_map(|tail| tail.run.cursors_from(&[])));

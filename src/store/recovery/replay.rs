@@ -17,7 +17,7 @@ use crate::format::names::{
     segment_of_identifiers, segment_of_key_file, verify_marker_name,
 };
 use crate::format::sealed::SealedSegment;
-use crate::key_file::{KeyFile, KeyFileError, write_key_file};
+use crate::key_file::{Descriptor, KeyFile, KeyFileError, write_key_file};
 use crate::log::allocator::SegmentAllocator;
 use crate::log::directory::LogDirectory;
 use crate::log::manifest::ManifestStore;
@@ -197,9 +197,9 @@ impl<D: Disk> Recovery<D> {
 
     /// Adds the partitions of a segment's missing records to the damage. The checkpoint covers those without a key.
     fn identify_lost(&mut self, sealed: &SealedSegment, decoded: &DecodedSegment) -> Result<(), KeyFileError> {
-        let key = self.directory.reader().codec().keys().segment_key(sealed.data_key);
-        let mut entries =
-            KeyFile::open(self.directory.shared_disk(), sealed.segment, sealed.generation, key)?.iter_from(&[]);
+        let keys = self.directory.reader().codec().keys();
+        let file = KeyFile::open_sealed(self.directory.shared_disk(), keys, sealed, Descriptor::Kept)?;
+        let mut entries = file.iter_from(&[]);
         while let Some(entry) = entries.next()? {
             if !decoded.sequences.contains(entry.sequence.0) {
                 self.plan.damage.clocks.insert(entry.partition);
@@ -222,7 +222,7 @@ impl<D: Disk> Recovery<D> {
     fn replace_key_file(&mut self, found: &TailSegment) -> Result<(), DiskError> {
         let summary = write_key_file(self.directory.disk(), &found.run)?;
         self.directory.disk().sync_dir()?;
-        self.manifest.stage_segment(found.sealed(summary.into()));
+        self.manifest.stage_segment(found.sealed(summary));
         Ok(())
     }
 

@@ -6,7 +6,7 @@
 use super::verify::DecodedSegment;
 use crate::format::names::segment_name;
 use crate::format::sealed::SealedSegment;
-use crate::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, write_key_file};
+use crate::key_file::{Descriptor, EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, write_key_file};
 use crate::segment::frame::FramePosition;
 use crate::segment::header::{SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::segment::scan::Window;
@@ -143,14 +143,11 @@ impl<D: Disk> SegmentScrub<D> {
     /// Moves on to the key file. `intact_until` is 0 if the segment header is corrupt.
     fn frames_verified(&mut self, intact_until: u64) -> Result<ScrubProgress, DiskError> {
         self.intact_until = intact_until;
-        let SealedSegment { segment, generation, key_file, data_key, .. } = self.sealed;
-        let segment_key = self.reader.codec().keys().segment_key(data_key);
-        match KeyFile::open(self.disk.clone(), segment, generation, segment_key) {
-            Ok(file) if key_file == file.summary().into() => {
+        match KeyFile::open_sealed(self.disk.clone(), self.reader.codec().keys(), &self.sealed, Descriptor::Kept) {
+            Ok(file) => {
                 self.stage = Stage::Keys(file.iter_from(&[]));
                 Ok(ScrubProgress::More)
             }
-            Ok(_) => self.rebuild_key_file(),
             Err(error) => self.key_file_failed(error),
         }
     }
@@ -236,12 +233,12 @@ impl<D: Disk> SegmentScrub<D> {
         };
         if let Some(decoded) = decoded.filter(|decoded| decoded.found.records == self.sealed.records) {
             let mut summary = write_key_file(&*self.disk, &decoded.found.run)?;
-            if self.sealed.key_file != summary.into() {
+            if self.sealed.key_file != summary {
                 // The segment may be from before cluster version 5.
                 summary = write_key_file(&*self.disk, &decoded.found.run.without_summaries::<D>())?;
             }
             self.disk.sync_dir()?;
-            if self.sealed.key_file == summary.into() {
+            if self.sealed.key_file == summary {
                 return Ok(ScrubProgress::KeyFileRebuilt);
             }
         }

@@ -2,7 +2,7 @@
 
 use crate::cipher::DataKeys;
 use crate::format::sealed::SealedSegment;
-use crate::key_file::{KeyFile, KeyFileError};
+use crate::key_file::{Descriptor, KeyFile, KeyFileError};
 use crate::segment::header::{Origin, SegmentHeader};
 use crate::segment::reader::OpenSegment;
 use crate::segment::scan::{FrameRef, Scan, Span, Window};
@@ -132,12 +132,12 @@ pub(crate) fn key_file_is_intact<D: Disk>(
         let segment_key = keys.segment_key(sealed.data_key);
         if segment_key.is_locked() {
             let summary = KeyFile::summary_of_locked(disk, sealed.segment, sealed.generation, segment_key)?;
-            return Ok(sealed.key_file == summary.into());
+            return Ok(sealed.key_file == summary);
         }
-        let file = KeyFile::open(disk, sealed.segment, sealed.generation, segment_key)?;
+        let file = KeyFile::open(disk, sealed.segment, sealed.generation, segment_key, Descriptor::Kept)?;
         let mut cursor = file.iter_from(&[]);
         while cursor.next()?.is_some() {}
-        Ok(sealed.key_file == file.summary().into())
+        Ok(sealed.key_file == file.summary())
     };
     read().or_else(|error: KeyFileError| if error.is_corruption() { Ok(false) } else { Err(error.into_open_error()) })
 }
