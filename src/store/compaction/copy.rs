@@ -6,12 +6,10 @@ use super::source::{RecordRef, Source};
 use super::work::CurrentCheck;
 use crate::codec::{Codec, Stored, Undecodable};
 use crate::format::sealed::SealedSegment;
-use crate::key_file::{EntryKind, KeyEntry, KeyFileError, Merge};
+use crate::key_file::{EntryKind, KeyEntry, KeyFileError, Merge, SeenObjects};
 use crate::segment::frame::{self, EncodedRecord, Frame, FrameHeader, FramePosition};
 use crate::{Body, Disk, ReadError, Record, Sequence};
-use dunlin_model::base::Key;
 use dunlin_model::causal::{DotSet, Object};
-use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeSet, VecDeque};
 
 /// Number of entries per call of `is_current`, which may wait for another thread.
@@ -29,37 +27,15 @@ pub(super) struct Copying<D: Disk> {
     pub(super) inputs: BTreeSet<u32>,
     number: (u32, u64),
     merge: Merge<D>,
-    /// The key of the previous entry.
-    before: Option<Seen>,
+    objects: SeenObjects,
+    /// The most recently seen hint.
+    hint: Option<KeyEntry>,
     /// Entries selected for copying but not yet copied.
     kept: VecDeque<(u32, KeyEntry)>,
     output: Option<Output<D::File>>,
     pub(super) dropped_deletes: u64,
     /// The budget used by the last step.
     pub(super) spent_bytes: u64,
-}
-
-/// The entries already seen for the current key.
-struct Seen {
-    key: Key,
-    /// The key's most recently seen hint.
-    hint: Option<KeyEntry>,
-    /// The partitions in which the key's newest object has been seen.
-    objects: Vec<PartitionId>,
-}
-
-/// An entry that has yet to be kept or dropped.
-struct Candidate {
-    segment: u32,
-    entry: KeyEntry,
-    newest: Rank,
-}
-
-/// Whether an entry is the newest for its key among the inputs.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Rank {
-    Newest,
-    Older,
 }
 
 impl<D: Disk> Copying<D> {
@@ -77,7 +53,8 @@ impl<D: Disk> Copying<D> {
             inputs,
             number,
             merge,
-            before: None,
+            objects: SeenObjects::default(),
+            hint: None,
             kept: VecDeque::new(),
             output: None,
             dropped_deletes: 0,
@@ -118,19 +95,18 @@ impl<D: Disk> Copying<D> {
         let mut candidates = Vec::new();
         for _ in 0..BATCH_ENTRIES {
             let Some((segment, entry)) = self.merge.next().map_err(key_file_failed)? else { break };
-            let newest = self.rank(&entry);
-            candidates.push(Candidate { segment, entry, newest });
+            let is_newest = self.is_newest(&entry);
+            candidates.push((segment, entry, is_newest));
         }
         let checked = candidates.len();
-        let to_check = candidates.iter().filter(|candidate| candidate.entry.kind.may_be_indexed());
-        let records: Vec<RecordRef> =
-            to_check.map(|candidate| RecordRef::about(candidate.segment, &candidate.entry)).collect();
+        let to_check = candidates.iter().filter(|(_, entry, _)| entry.kind.may_be_indexed());
+        let records: Vec<RecordRef> = to_check.map(|(segment, entry, _)| RecordRef::about(*segment, entry)).collect();
         let results = if records.is_empty() { Vec::new() } else { is_current(&records) };
         let mut results = results.into_iter();
-        for Candidate { segment, entry, newest } in candidates {
+        for (segment, entry, is_newest) in candidates {
             // Keep a record if there is no result for it. That only wastes space.
             let current = entry.kind.may_be_indexed() && results.next().unwrap_or(true);
-            if current || self.is_kept(source, &entry, newest) {
+            if current || (is_newest && source.is_kept_unindexed(&entry, &self.inputs)) {
                 self.kept.push_back((segment, entry));
             } else if entry.kind == EntryKind::Tombstone {
                 self.dropped_deletes += 1;
@@ -139,37 +115,12 @@ impl<D: Disk> Copying<D> {
         Ok(checked)
     }
 
-    /// Returns whether a record must be kept although the index does not point to it (log-ordering rule).
-    ///
-    /// - A superseded object is dropped: its replacement is durable and the checkpoint covers its dots.
-    /// - The newest tombstone of a key is kept while another segment holds an older record of that key.
-    /// - A hint is kept while the checkpoint lists it as pending.
-    fn is_kept(&self, source: &mut Source<D>, entry: &KeyEntry, rank: Rank) -> bool {
-        match entry.kind {
-            EntryKind::Live | EntryKind::LiveWithResidual => false,
-            EntryKind::Tombstone | EntryKind::TombstoneWithResidual => {
-                rank == Rank::Newest && source.is_older_elsewhere(entry, &self.inputs)
-            }
-            EntryKind::Hint => rank == Rank::Newest && source.hints.contains(&entry.sequence),
-        }
-    }
-
     /// Returns whether `entry` is the newest for its key. Of two copies of one record, only the first counts as newest.
-    fn rank(&mut self, entry: &KeyEntry) -> Rank {
-        if self.before.as_ref().is_none_or(|seen| seen.key != entry.key) {
-            self.before = Some(Seen { key: entry.key.clone(), hint: None, objects: Vec::new() });
+    fn is_newest(&mut self, entry: &KeyEntry) -> bool {
+        if entry.kind != EntryKind::Hint {
+            return self.objects.insert(entry);
         }
-        let Some(seen) = &mut self.before else { return Rank::Newest };
-        if entry.kind == EntryKind::Hint {
-            let copy = seen.hint.as_ref().is_some_and(|hint| hint.sequence == entry.sequence);
-            seen.hint = Some(entry.clone());
-            return if copy { Rank::Older } else { Rank::Newest };
-        }
-        if seen.objects.contains(&entry.partition) {
-            return Rank::Older;
-        }
-        seen.objects.push(entry.partition);
-        Rank::Newest
+        self.hint.replace(entry.clone()).is_none_or(|hint| hint.sequence != entry.sequence || hint.key != entry.key)
     }
 
     fn copy(&mut self, source: &Source<D>, segment: u32, entry: &KeyEntry) -> Result<(), CompactionError> {

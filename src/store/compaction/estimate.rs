@@ -8,6 +8,7 @@ use crate::format::sealed::SealedSegment;
 use crate::key_file::{KeyEntry, KeyFile, KeyFileError};
 use crate::segment::header::SEGMENT_HEADER_BYTES;
 use dunlin_model::base::Random;
+use std::collections::BTreeSet;
 
 /// Number of entries sampled per segment. The standard error is about six percentage points.
 const SAMPLED_ENTRIES: usize = 64;
@@ -52,10 +53,12 @@ impl Estimate {
         let mut results = if records.is_empty() { Vec::new() } else { is_current(&records) }.into_iter();
         let mut estimates = Vec::new();
         for (segment, sampled) in samples {
+            let inputs = BTreeSet::from([segment]);
             let mut live = 0.0;
             for (entry, bytes) in &sampled {
                 let current = entry.kind.may_be_indexed() && results.next().unwrap_or(true);
-                live += if current || source.is_kept_unindexed(segment, entry) { *bytes } else { 0.0 };
+                // All kept records must count as live, or the segment would be compacted over and over.
+                live += if current || source.is_kept_unindexed(entry, &inputs) { *bytes } else { 0.0 };
             }
             let live_bytes = if live > 0.0 { live + SEGMENT_HEADER_BYTES as f64 } else { 0.0 };
             let file_bytes = source.file_bytes(segment)? as f64;

@@ -110,14 +110,15 @@ impl<D: Disk> Source<D> {
             && file.get(&delete.key).map_or(true, |found| found.iter().any(|entry| is_older(entry, delete)))
     }
 
-    /// Returns whether compacting only this segment would keep a record that the index does not point to. Such records
-    /// must count as live, or the segment would be compacted over and over.
-    pub(super) fn is_kept_unindexed(&mut self, segment: u32, entry: &KeyEntry) -> bool {
+    /// Returns whether compacting `inputs` must keep a record although the index does not point to it (log-ordering rule).
+    ///
+    /// - A superseded object is dropped: its replacement is durable and the checkpoint covers its dots.
+    /// - The newest tombstone of a key is kept while another segment holds an older record of that key.
+    /// - A hint is kept while the checkpoint lists it as pending.
+    pub(super) fn is_kept_unindexed(&mut self, entry: &KeyEntry, inputs: &BTreeSet<u32>) -> bool {
         match entry.kind {
             EntryKind::Live | EntryKind::LiveWithResidual => false,
-            EntryKind::Tombstone | EntryKind::TombstoneWithResidual => {
-                self.is_older_elsewhere(entry, &BTreeSet::from([segment]))
-            }
+            EntryKind::Tombstone | EntryKind::TombstoneWithResidual => self.is_older_elsewhere(entry, inputs),
             EntryKind::Hint => self.hints.contains(&entry.sequence),
         }
     }

@@ -6,7 +6,7 @@ use crate::codec::Codec;
 use crate::format::meta_state::MetaState;
 use crate::format::names::segment_name;
 use crate::format::sealed::SealedSegment;
-use crate::key_file::{Descriptor, EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, KeyRun, Merge};
+use crate::key_file::{Descriptor, EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, KeyRun, Merge, SeenObjects};
 use crate::recovery::directory_scan::DirectoryScan;
 use crate::recovery::plan::RecoveryPlan;
 use crate::scrub::verify::{DecodedSegment, SealedFrames, key_file_is_intact};
@@ -185,34 +185,19 @@ impl<'a, D: Disk> Audit<'a, D> {
     fn compare_keys(&mut self, sealed: &SealedSegment, run: &KeyRun) -> Result<(), OpenError> {
         let segment = sealed.segment;
         let mut entries = self.key_file(sealed)?.iter_from(&[]);
-        let mut records = run.entries::<D>();
-        let mut next = (entries.next().map_err(KeyFileError::into_open_error)?, records.next());
-        loop {
-            let unmatched = match &next {
-                (None, None) => return Ok(()),
-                (Some(_), None) => Unmatched::Entry,
-                (None, Some(_)) => Unmatched::Record,
-                (Some(entry), Some(record)) if describes(entry, record) => Unmatched::Neither,
-                (Some(entry), Some(record)) if rank(entry) <= rank(record) => Unmatched::Entry,
-                _ => Unmatched::Record,
-            };
-            if unmatched == Unmatched::Entry
-                && let Some(KeyEntry { offset, key, .. }) = next.0.take()
-            {
-                self.report(Inconsistency::KeyFileEntry { segment, offset, key });
-            }
-            if unmatched == Unmatched::Record
-                && let Some(KeyEntry { offset, key, .. }) = next.1.take()
-            {
+        let mut records = run.entries::<D>().peekable();
+        while let Some(entry) = entries.next().map_err(KeyFileError::into_open_error)? {
+            while let Some(KeyEntry { offset, key, .. }) = records.next_if(|record| record.order(&entry).is_lt()) {
                 self.report(Inconsistency::MissingKeyFileEntry { segment, offset, key });
             }
-            if unmatched != Unmatched::Record {
-                next.0 = entries.next().map_err(KeyFileError::into_open_error)?;
-            }
-            if unmatched != Unmatched::Entry {
-                next.1 = records.next();
+            if records.next_if(|record| describes(&entry, record)).is_none() {
+                self.report(Inconsistency::KeyFileEntry { segment, offset: entry.offset, key: entry.key });
             }
         }
+        for KeyEntry { offset, key, .. } in records {
+            self.report(Inconsistency::MissingKeyFileEntry { segment, offset, key });
+        }
+        Ok(())
     }
 
     fn key_file(&self, sealed: &SealedSegment) -> Result<KeyFile<D>, OpenError> {
@@ -306,13 +291,13 @@ impl<'a, D: Disk> Audit<'a, D> {
         let mut live = BTreeMap::<u32, Vec<FrameRef>>::new();
         let mut hints: BTreeSet<Sequence> = meta_state.hints.keys().copied().collect();
         let mut merge = Merge::new(self.sources()?).map_err(KeyFileError::into_open_error)?;
-        let mut newest: Option<(Key, BTreeSet<PartitionId>)> = None;
+        let mut seen = SeenObjects::default();
         while let Some((segment, entry)) = merge.next().map_err(KeyFileError::into_open_error)? {
             let current = match entry.kind {
                 EntryKind::Hint => hints.remove(&entry.sequence),
                 kind => {
                     let kept = meta_state.keeps(entry.partition, entry.sequence);
-                    is_first(&mut newest, &entry) && kept && kind.may_be_indexed()
+                    seen.insert(&entry) && kept && kind.may_be_indexed()
                 }
             };
             if !current {
@@ -377,36 +362,12 @@ impl KeyCoverage {
     }
 }
 
-/// The side of a sorted comparison that has an entry the other side lacks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Unmatched {
-    Neither,
-    Entry,
-    Record,
-}
-
 /// Compares a stored entry with the one that is computed from its record. Release 0.2.0 has stored other sizes for deleted
 /// counters and for empty contents. Summaries are optional.
 fn describes(entry: &KeyEntry, record: &KeyEntry) -> bool {
     let entry = &KeyEntry { summary: record.summary.clone(), ..entry.clone() };
     entry == record
         || (record.content_bytes <= 1 && *entry == KeyEntry { content_bytes: entry.content_bytes, ..record.clone() })
-}
-
-/// Returns the sort key of a key file entry.
-fn rank(entry: &KeyEntry) -> (&Key, std::cmp::Reverse<(Sequence, u32)>) {
-    (&entry.key, std::cmp::Reverse((entry.sequence, entry.offset)))
-}
-
-/// Returns whether `entry` is the newest for its key and partition. Entries must arrive in key file order.
-fn is_first(newest: &mut Option<(Key, BTreeSet<PartitionId>)>, entry: &KeyEntry) -> bool {
-    match newest {
-        Some((key, partitions)) if *key == entry.key => partitions.insert(entry.partition),
-        _ => {
-            *newest = Some((entry.key.clone(), BTreeSet::from([entry.partition])));
-            true
-        }
-    }
 }
 
 #[cfg(test)]

@@ -76,7 +76,7 @@ impl KeyEntry {
     }
 
     /// Compares entries in key file order: by key, then by descending sequence number, then by descending offset.
-    pub(super) fn order(&self, other: &KeyEntry) -> Ordering {
+    pub(crate) fn order(&self, other: &KeyEntry) -> Ordering {
         let rank = |entry: &KeyEntry| Reverse((entry.sequence, entry.offset));
         self.key.cmp(&other.key).then_with(|| rank(self).cmp(&rank(other)))
     }

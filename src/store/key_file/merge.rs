@@ -2,9 +2,11 @@
 
 use super::{KeyCursor, KeyEntry, KeyFileError};
 use crate::Disk;
+use dunlin_model::base::Key;
+use dunlin_model::ring::PartitionId;
 use std::cmp::{Ordering, Reverse};
-use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
+use std::collections::{BTreeSet, BinaryHeap};
 use std::mem;
 
 /// Merges cursors by ascending key, then by descending sequence number. Of two copies of a record, the one in the
@@ -21,6 +23,23 @@ struct Head {
     entry: KeyEntry,
     segment: u32,
     source: usize,
+}
+
+/// The partitions in which a merge has returned an object of its current key.
+#[derive(Default)]
+pub(crate) struct SeenObjects {
+    key: Option<Key>,
+    partitions: BTreeSet<PartitionId>,
+}
+
+impl SeenObjects {
+    /// Returns whether `entry` is the newest for its key and partition. Entries must arrive in key file order.
+    pub(crate) fn insert(&mut self, entry: &KeyEntry) -> bool {
+        if self.key.as_ref() != Some(&entry.key) {
+            *self = SeenObjects { key: Some(entry.key.clone()), partitions: BTreeSet::new() };
+        }
+        self.partitions.insert(entry.partition)
+    }
 }
 
 impl<D: Disk> Merge<D> {

@@ -30,7 +30,7 @@ mod writer;
 pub(crate) use cursor::{KeyCursor, ReadFeedback, SegmentFilter};
 pub(crate) use entry::{EntryKind, KeyEntry};
 pub(crate) use error::KeyFileError;
-pub(crate) use merge::Merge;
+pub(crate) use merge::{Merge, SeenObjects};
 
 pub use newest::NewestEntry;
 pub(crate) use newest::{EntryPlacement, NewestCursor, Traversal};
