@@ -49,19 +49,10 @@ pub(crate) struct PartitionDeltas {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct PartitionDelta {
     meta: PartitionMeta,
-    base: Base,
+    /// Whether a `Reset` or `Drop` record discarded the earlier clock and completeness. Otherwise `meta` adds to them.
+    is_reset: bool,
     /// The vote after these records, if they replace the earlier one.
     vote: Option<RegisterVote>,
-}
-
-/// Whether a partition's changes add to its earlier state or replace it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-enum Base {
-    /// They add to the earlier state.
-    #[default]
-    Extends,
-    /// A `Reset` or `Drop` record discarded the earlier clock and completeness.
-    Reset,
 }
 
 impl MetaState {
@@ -78,11 +69,11 @@ impl MetaState {
     pub(crate) fn apply(&mut self, delta: &MetaDelta) {
         let blank =
             PartitionMeta { complete: self.initial_state == InitialState::Complete, ..PartitionMeta::default() };
-        for (partition, PartitionDelta { meta, base, vote }) in
+        for (partition, PartitionDelta { meta, is_reset, vote }) in
             delta.partitions.blocks.values().flat_map(|block| block.iter())
         {
             let now = self.partitions.entry(*partition).or_insert_with(|| blank.clone());
-            if *base == Base::Reset {
+            if *is_reset {
                 now.clock = DotSet::EMPTY;
                 now.complete = false;
                 self.votes.entry(*partition).and_modify(|vote| vote.voter = None);
@@ -124,10 +115,7 @@ impl PartitionDeltas {
     /// Applies the changes to the clock of one partition.
     pub(crate) fn apply_to_clock(&self, partition: PartitionId, clock: &mut DotSet) {
         let Some(delta) = self.get(partition) else { return };
-        match delta.base {
-            Base::Extends => clock.union(&delta.meta.clock),
-            Base::Reset => clock.clone_from(&delta.meta.clock),
-        }
+        if delta.is_reset { clock.clone_from(&delta.meta.clock) } else { clock.union(&delta.meta.clock) }
     }
 
     fn get(&self, partition: PartitionId) -> Option<&PartitionDelta> {
@@ -153,9 +141,9 @@ impl MetaDelta {
             apply_to_vote(delta.vote.get_or_insert_default(), &record.body);
         }
         match &record.body {
-            Body::Reset { .. } => delta.base = Base::Reset,
+            Body::Reset { .. } => delta.is_reset = true,
             Body::Drop => {
-                delta.base = Base::Reset;
+                delta.is_reset = true;
                 delta.meta.dropped = sequence;
                 self.partitions.has_drops = true;
             }

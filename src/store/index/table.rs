@@ -52,15 +52,8 @@ pub struct ResidualContext {
     missing: Dot,
     /// The location of the key's record.
     location: RecordLocation,
-    /// Whether the key stays in the index once the clock covers these dots.
-    remains: Remains,
-}
-
-/// What remains of a key once the clock covers its residual context.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Remains {
-    LiveVersions,
-    Nothing,
+    /// Whether the key has no live versions, so that it leaves the index once the clock covers these dots.
+    is_deleted: bool,
 }
 
 /// A key's index entry, as needed to replace it with a newer record.
@@ -111,7 +104,7 @@ impl PartitionTable {
 
     /// Returns whether an internal key has a live version. Needs no disk read.
     pub fn has_internal(&self, key: &Key) -> bool {
-        let is_deleted = self.residuals.get(key).is_some_and(|residual| residual.remains == Remains::Nothing);
+        let is_deleted = self.residuals.get(key).is_some_and(|residual| residual.is_deleted);
         self.internal.uploads.contains(key.hash64()) && !is_deleted
     }
 
@@ -187,7 +180,7 @@ impl PartitionTable {
                 self.waiting.entry(missing).or_default().insert(key);
             }
             None => {
-                if residual.remains == Remains::Nothing {
+                if residual.is_deleted {
                     self.index.remove(key.hash64(), residual.location);
                     self.internal.set(&key, None);
                 }
@@ -290,11 +283,11 @@ impl PartitionTable {
         }
         self.internal.set(key, Some(location));
         if let Some(missing) = missing {
-            let remains = if object.versions.is_empty() { Remains::Nothing } else { Remains::LiveVersions };
+            let is_deleted = object.versions.is_empty();
             let dots = self.share_residual(object.residual.compact_difference(&self.clock));
             let strong = object.versions.iter().find(|version| version.dot.actor == Actor::STRONG);
             let revision = strong.map(|version| version.dot.counter);
-            self.residuals.insert(key.clone(), ResidualContext { dots, revision, missing, location, remains });
+            self.residuals.insert(key.clone(), ResidualContext { dots, revision, missing, location, is_deleted });
             self.waiting.entry(missing).or_default().insert(key.clone());
         }
         PreviousEntry { location: Some(location), entry_hash }

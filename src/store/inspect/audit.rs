@@ -113,11 +113,11 @@ impl<'a, D: Disk> Audit<'a, D> {
             tails: Vec::new(),
             replayed: plan.lost.is_empty().then(|| MetaState::new(initial_state)),
         };
-        let mut coverage = KeyCoverage::Full;
+        let mut has_all_keys = true;
         for sealed in &plan.sealed.segments {
-            coverage = coverage.and(audit.check_sealed(sealed)?);
+            has_all_keys &= audit.check_sealed(sealed)?;
         }
-        coverage = coverage.and(audit.read_tail(dir_scan)?);
+        has_all_keys &= audit.read_tail(dir_scan)?;
         let checkpoint = dir_scan.sealed.as_ref().and_then(|(_, checkpoint)| checkpoint.as_ref());
         let mut meta_state = match checkpoint {
             Some(checkpoint) => checkpoint.meta_state(initial_state),
@@ -127,7 +127,7 @@ impl<'a, D: Disk> Audit<'a, D> {
         for tail in &audit.tails {
             meta_state.apply(&tail.delta);
         }
-        if coverage == KeyCoverage::Full {
+        if has_all_keys {
             audit.check_current_records(&meta_state)?;
         }
         Ok(audit)
@@ -140,7 +140,7 @@ impl<'a, D: Disk> Audit<'a, D> {
     }
 
     /// Checks a sealed segment against the manifest and its key file. Returns whether the key file is usable.
-    fn check_sealed(&mut self, sealed: &SealedSegment) -> Result<KeyCoverage, OpenError> {
+    fn check_sealed(&mut self, sealed: &SealedSegment) -> Result<bool, OpenError> {
         if self.segment_key(sealed.data_key).is_locked() {
             return self.check_locked(sealed);
         }
@@ -158,16 +158,16 @@ impl<'a, D: Disk> Audit<'a, D> {
         self.findings.extend(missing);
         if !key_file_is_intact(self.disk, self.reader.codec().keys(), sealed)? {
             self.findings.push(Finding::of_segment(FindingKind::CorruptKeyFile, sealed.segment));
-            return Ok(KeyCoverage::Partial);
+            return Ok(false);
         }
         if is_complete {
             self.compare_keys(sealed, &decoded.found.run)?;
         }
-        Ok(KeyCoverage::Full)
+        Ok(true)
     }
 
     /// Checks a sealed segment without its data key. This works because checksums cover the ciphertext.
-    fn check_locked(&mut self, sealed: &SealedSegment) -> Result<KeyCoverage, OpenError> {
+    fn check_locked(&mut self, sealed: &SealedSegment) -> Result<bool, OpenError> {
         self.replayed = None;
         let found = SealedFrames::read(&**self.disk, &self.reader, sealed, &self.plan.lost)?;
         let missing = found.missing(sealed);
@@ -178,7 +178,7 @@ impl<'a, D: Disk> Audit<'a, D> {
         if !key_file_is_intact(self.disk, self.reader.codec().keys(), sealed)? {
             self.findings.push(Finding::of_segment(FindingKind::CorruptKeyFile, sealed.segment));
         }
-        Ok(KeyCoverage::Partial)
+        Ok(false)
     }
 
     /// Compares the key file with the segment's records in one pass. Both are sorted by key.
@@ -252,8 +252,8 @@ impl<'a, D: Disk> Audit<'a, D> {
     }
 
     /// Reads the unsealed segments. Returns whether all of them could be decrypted.
-    fn read_tail(&mut self, dir_scan: &DirectoryScan) -> Result<KeyCoverage, OpenError> {
-        let mut coverage = KeyCoverage::Full;
+    fn read_tail(&mut self, dir_scan: &DirectoryScan) -> Result<bool, OpenError> {
+        let mut has_all_keys = true;
         let mut accepted = self.plan.accepted.clone();
         // Records in a compacted segment are not in sequence order, so read by location. Otherwise keep sequence order,
         // even where an original replaces its corrupt copy.
@@ -265,7 +265,7 @@ impl<'a, D: Disk> Audit<'a, D> {
             let segment_key =
                 self.segment_key(dir_scan.segments.get(&location.segment).map_or(0, |found| found.header.data_key));
             if segment_key.is_locked() {
-                coverage = KeyCoverage::Partial;
+                has_all_keys = false;
                 continue;
             }
             let Some(OpenSegment { file, generation }) = self.reader.file(location.segment)? else { continue };
@@ -282,7 +282,7 @@ impl<'a, D: Disk> Audit<'a, D> {
             }
             self.tails.push(tail);
         }
-        Ok(coverage)
+        Ok(has_all_keys)
     }
 
     /// Finds the current records, totals their sizes and checks their versions against the clocks.
@@ -346,19 +346,6 @@ impl<'a, D: Disk> Audit<'a, D> {
             }
         }
         Ok(())
-    }
-}
-
-/// Whether the keys of all records are available.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum KeyCoverage {
-    Full,
-    Partial,
-}
-
-impl KeyCoverage {
-    fn and(self, other: KeyCoverage) -> KeyCoverage {
-        if self == KeyCoverage::Full { other } else { self }
     }
 }
 

@@ -23,7 +23,8 @@ const MAX_UNCHECKED_BYTES: usize = 256 << 10;
 /// Owns the unsealed segments and tracks how much of the log is written and synced.
 pub(crate) struct Writer<D: Disk> {
     allocator: SegmentAllocator<D::File>,
-    phase: Phase,
+    /// False while recovery is writing. New segments are then not added to the manifest yet.
+    is_serving: bool,
     active: Option<Active<D::File>>,
     /// Segments waiting to be sealed, oldest first. More than a few accumulate only while the disk is full.
     finished: VecDeque<Arc<TailSegment>>,
@@ -32,13 +33,6 @@ pub(crate) struct Writer<D: Disk> {
     last: Sequence,
     durable: Sequence,
     written_bytes: u64,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Phase {
-    /// Recovery is writing. New segments are not added to the manifest yet.
-    Recovering,
-    Serving,
 }
 
 /// The segment that receives appends.
@@ -60,13 +54,12 @@ impl<D: Disk> Writer<D> {
         last: Sequence,
         durable: Sequence,
     ) -> Self {
-        let phase = Phase::Recovering;
-        Writer { allocator, phase, active: None, finished, predecessor, last, durable, written_bytes: 0 }
+        Writer { allocator, is_serving: false, active: None, finished, predecessor, last, durable, written_bytes: 0 }
     }
 
     /// Ends recovery. Everything written so far must be synced.
     pub(crate) fn start_serving(&mut self) {
-        self.phase = Phase::Serving;
+        self.is_serving = true;
         self.durable = self.last;
     }
 
@@ -157,11 +150,11 @@ impl<D: Disk> Writer<D> {
             return Err(AppendError::Full);
         }
         let Some((first, last)) = records.first().zip(records.last()) else { return Ok(Vec::new()) };
-        let claim = |writer: &Self, manifest: &ManifestStore| match writer.phase {
-            Phase::Recovering => SegmentUse::Maintenance.into(),
-            Phase::Serving => {
-                claim_of(records.iter().map(|encoded| encoded.record), &manifest.shared_meta_state(), writer.tails())
+        let claim = |writer: &Self, manifest: &ManifestStore| -> SpaceClaim {
+            if !writer.is_serving {
+                return SegmentUse::Maintenance.into();
             }
+            claim_of(records.iter().map(|encoded| encoded.record), &manifest.shared_meta_state(), writer.tails())
         };
         if self.active.as_ref().is_none_or(|active| active.bytes - active.tail.end < total as u32) {
             self.roll_over(directory, manifest, first.sequence, total, claim(self, manifest))?;
@@ -205,7 +198,7 @@ impl<D: Disk> Writer<D> {
         });
         synced.map_err(|error| directory.poison(error))?;
         // During recovery, records up to `last` may still be waiting to be rewritten.
-        if self.phase == Phase::Serving {
+        if self.is_serving {
             self.durable = self.last;
         }
         Ok(())
@@ -259,7 +252,7 @@ impl<D: Disk> Writer<D> {
         let renamed = written.and_then(|()| next.rename_to_final(disk)).and_then(|()| disk.sync_dir());
         renamed.map_err(|error| directory.poison(error))?;
         // Recovery ignores the new segment until the manifest lists it.
-        if self.phase == Phase::Serving
+        if self.is_serving
             && let Err(error) = manifest.update(directory.disk(), self.durable, |next| next.newest = segment)
         {
             // After any other error the new manifest may be on disk, so the segment must keep its name.

@@ -2,7 +2,7 @@
 
 use super::directory_scan::DirectoryScan;
 use super::error::RecoveryError;
-use super::plan::{RecoveryPlan, Trust, VerifyLevel};
+use super::plan::{RecoveryPlan, VerifyLevel};
 use super::recovered::{OpenOutcome, Recovered};
 use super::replay::Recovery;
 use crate::cipher::DataKeys;
@@ -133,10 +133,7 @@ fn next_manifest(options: &OpenOptions, dir_scan: &DirectoryScan, plan: &Recover
         _ => None,
     };
     let found = dir_scan.segments.keys().chain(&dir_scan.bad_headers).max().copied().unwrap_or(0);
-    let newest = match plan.trust {
-        Trust::Trusted => known.map_or(0, |manifest| manifest.newest),
-        Trust::Absent => found,
-    };
+    let newest = if plan.has_manifest { known.map_or(0, |manifest| manifest.newest) } else { found };
     let initial_state = match plan.outcome {
         OpenOutcome::New if dir_scan.genesis => InitialState::Complete,
         OpenOutcome::New => options.initial_state,

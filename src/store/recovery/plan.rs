@@ -14,7 +14,7 @@ use dunlin_model::causal::Intervals;
 pub(crate) struct RecoveryPlan {
     pub(crate) outcome: OpenOutcome,
     /// Whether the manifest on disk is usable.
-    pub(crate) trust: Trust,
+    pub(crate) has_manifest: bool,
     /// The sealed segments that still exist.
     pub(crate) sealed: SealedLog,
     /// The valid frames of the unsealed segments, one per sequence number, in ascending order.
@@ -57,7 +57,7 @@ impl RecoveryPlan {
         lost.union(&missing);
         let mut plan = RecoveryPlan {
             outcome: OpenOutcome::SameActor,
-            trust: if manifest.is_some() { Trust::Trusted } else { Trust::Absent },
+            has_manifest: manifest.is_some(),
             end: sealed.segments.last().map_or((0, 0), |last| (last.segment, last.end)),
             sealed,
             accepted,
@@ -212,13 +212,6 @@ pub(crate) enum VerifyLevel {
     ResetDamaged,
     /// Records of unknown partitions are lost. Everything is verified and all clocks are reset.
     ResetClocks,
-}
-
-/// Whether the directory has a usable manifest.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Trust {
-    Trusted,
-    Absent,
 }
 
 /// The condition of the log, from best to worst.

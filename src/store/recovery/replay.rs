@@ -5,7 +5,7 @@ use super::directory_scan::{DirectoryScan, SegmentDefect};
 use super::error::RecoveryError;
 use super::index_builder::{IndexBuilder, LogView};
 use super::open::{OpenOptions, Opened};
-use super::plan::{RecoveryPlan, Trust, VerifyLevel};
+use super::plan::{RecoveryPlan, VerifyLevel};
 use super::recovered::{OpenOutcome, Recovered, RecoveredHint};
 use crate::cipher::decrypt_votes;
 use crate::codec::Codec;
@@ -509,7 +509,7 @@ fn durable_in_place(dir_scan: &DirectoryScan, plan: &RecoveryPlan) -> Sequence {
     let in_order = first_out_of_order(&plan.accepted).map(|first| Sequence(first.0.saturating_sub(1)));
     // Without a manifest, segments from an interrupted recovery are valid too, and only their own sync watermarks
     // show how much of them was synced.
-    let last_segment = if plan.trust == Trust::Absent { dir_scan.segments.values().next_back() } else { None };
+    let last_segment = if plan.has_manifest { None } else { dir_scan.segments.values().next_back() };
     let synced = last_segment.map(|found| found.scan.durable);
     in_order.into_iter().chain(synced).fold(plan.durable, Sequence::min)
 }

@@ -5,7 +5,7 @@ use super::queue::SendLimits;
 use super::states::MemberStates;
 use super::suspicion::doublings;
 use crate::membership::context::{Change, Context, DetectorEffect, Phase};
-use crate::membership::members::{Lacks, Member, Proximity, Roster};
+use crate::membership::members::{Member, Proximity, Roster};
 use dunlin_model::base::{NodeId, Time};
 use std::time::Duration;
 
@@ -134,7 +134,7 @@ impl Gossip {
         let roster = self.roster();
         let own = self.roster().own();
         // Omitting the incarnation makes the addressee send its full record.
-        let known = addressee.filter(|node| roster.lacks(*node) == Lacks::Nothing).and_then(|node| roster.get(node));
+        let known = addressee.filter(|node| !roster.lacks_identity(*node)).and_then(|node| roster.get(node));
         Header {
             cluster: own.identity.cluster,
             kind,

@@ -5,8 +5,8 @@ use super::queue::{GossipQueue, SendLimits};
 use super::suspicion::Suspicion;
 use crate::membership::context::{Change, Context, DetectorEffect, Phase, Timer};
 use crate::membership::members::{
-    Identity, Lacks, MAX_INCARNATION, Member, MemberEvent, MemberState, MemberTable, Merged, Record, Roster,
-    conflict_event, events,
+    Identity, MAX_INCARNATION, Member, MemberEvent, MemberState, MemberTable, Merged, Record, Roster, conflict_event,
+    events,
 };
 use dunlin_model::base::NodeId;
 use std::collections::BTreeMap;
@@ -93,7 +93,7 @@ impl MemberStates {
             Some(member) => self.merge(cx, &member, record.accuser),
             None => {
                 if let Some(contact) = self.roster.contact(node) {
-                    contact.lacks = Lacks::Identity;
+                    contact.lacks_identity = true;
                 }
             }
         }
@@ -144,7 +144,7 @@ impl MemberStates {
                     cx.circle_changed = true;
                 }
                 if let Some(contact) = self.roster.existing_contact(member.node()) {
-                    contact.lacks = Lacks::Nothing;
+                    contact.lacks_identity = false;
                 }
                 self.enqueue(cx, before.as_deref(), member, accuser);
                 self.update_timers(cx, before.as_deref(), member, accuser);

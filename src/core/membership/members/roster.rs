@@ -29,18 +29,10 @@ pub(crate) struct Contact {
     pub(crate) claimed_incarnation: Option<u64>,
     /// The number of retries since the peer went down.
     pub(crate) attempts: u32,
-    pub(crate) lacks: Lacks,
+    /// Whether the peer's current identity is missing, because a brief record referred to one that is not in the table.
+    pub(crate) lacks_identity: bool,
     /// The incarnation for which an id conflict was last reported.
     conflict: Option<u64>,
-}
-
-/// Whether a peer's current identity is missing locally.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Lacks {
-    #[default]
-    Nothing,
-    /// A brief record referred to an identity that is not in the table.
-    Identity,
 }
 
 /// The result of merging a record.
@@ -110,8 +102,8 @@ impl Roster {
         self.contacts.get_mut(&node)
     }
 
-    pub(crate) fn lacks(&self, node: NodeId) -> Lacks {
-        self.contacts.get(&node).map_or(Lacks::Nothing, |contact| contact.lacks)
+    pub(crate) fn lacks_identity(&self, node: NodeId) -> bool {
+        self.contacts.get(&node).is_some_and(|contact| contact.lacks_identity)
     }
 
     /// Returns whether `node` is a member that is alive or suspect.
