@@ -96,6 +96,12 @@ pub(crate) enum ManifestState {
     Known(Box<Manifest>),
 }
 
+impl ManifestState {
+    pub(crate) fn known(&self) -> Option<&Manifest> {
+        if let ManifestState::Known(manifest) = self { Some(manifest) } else { None }
+    }
+}
+
 impl Manifest {
     /// Reads the manifest. Only I/O failures are returned as errors.
     pub(crate) fn read<D: Disk>(disk: &D) -> Result<ManifestState, DiskError> {

@@ -1,5 +1,6 @@
 //! The manifest's description of the sealed segments.
 
+use super::finding::Finding;
 use super::location::Sequence;
 use dunlin_model::causal::Intervals;
 use serde::{Deserialize, Serialize};
@@ -63,6 +64,13 @@ impl SealedSegment {
     pub(crate) fn stamp(&self, seed: u64) -> u64 {
         let contents = u128::from(self.generation) << 32 | u128::from(self.key_file.checksum);
         xxhash_rust::xxh3::xxh3_64_with_seed(&contents.to_le_bytes(), seed)
+    }
+
+    /// Returns a `LostRecords` finding if fewer records were `found` than the manifest lists.
+    pub(crate) fn missing_records(&self, found: u64) -> Option<Finding> {
+        let count = self.records.checked_sub(found).filter(|count| *count > 0)?;
+        let from = self.sequences.map_or(0, |(lowest, _)| lowest.0);
+        Some(Finding { segment: self.segment, ..Finding::lost_records(from, from + count - 1) })
     }
 }
 

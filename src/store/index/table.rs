@@ -76,20 +76,13 @@ impl PartitionTable {
                 self.remember(key, dots);
                 let now = self.replace_entry(key, location, object, before);
                 self.prune_residuals(dots);
-                now
+                return now;
             }
-            Body::Join { dots } | Body::Abort { dots, .. } => {
-                self.prune_residuals(dots);
-                PreviousEntry::default()
-            }
-            Body::Drop => {
-                self.drop_keys();
-                PreviousEntry::default()
-            }
-            Body::Hint(_) | Body::HintDone { .. } | Body::Complete | Body::Reset { .. } | Body::Vote(_) => {
-                PreviousEntry::default()
-            }
+            Body::Join { dots } | Body::Abort { dots, .. } => self.prune_residuals(dots),
+            Body::Drop => self.drop_keys(),
+            Body::Hint(_) | Body::HintDone { .. } | Body::Complete | Body::Reset { .. } | Body::Vote(_) => {}
         }
+        PreviousEntry::default()
     }
 
     /// Returns how many of the keys in the index belong to clients.
@@ -128,18 +121,6 @@ impl PartitionTable {
     pub(crate) fn restore(&mut self, key_hash: u64, location: RecordLocation, entry_hash: u64) {
         self.index.insert(key_hash, location);
         self.hash ^= entry_hash;
-    }
-
-    /// Restores a key's residual context once the clock is set. `before` is the entry that [`PartitionTable::restore`]
-    /// added, if any.
-    pub(crate) fn restore_residual(
-        &mut self,
-        key: &Key,
-        location: RecordLocation,
-        object: &Object,
-        before: &PreviousEntry,
-    ) {
-        self.replace_entry(key, location, object, before);
     }
 
     /// Drops the residual contexts that the clock covers now that it includes `dots` (log-ordering rule). A key without
@@ -238,11 +219,6 @@ impl PartitionTable {
         }
     }
 
-    /// Clears the recent dots.
-    pub(crate) fn clear_recent(&mut self) {
-        self.recent = RecentDots::default();
-    }
-
     /// Evicts the oldest recent dots until at most `limit` remain.
     pub fn forget_recent(&mut self, limit: usize) {
         self.recent.truncate(limit);
@@ -258,7 +234,9 @@ impl PartitionTable {
         Arc::clone(&self.shared)
     }
 
-    fn replace_entry(
+    /// Replaces the index entry `before` of a key, and its residual context. Recovery calls it once the clock is set,
+    /// with the entry that [`PartitionTable::restore`] added, if any.
+    pub(crate) fn replace_entry(
         &mut self,
         key: &Key,
         location: RecordLocation,

@@ -149,7 +149,7 @@ impl<'a, D: Disk> Audit<'a, D> {
         let decoded = DecodedSegment::read(&**self.disk, &self.reader, sealed, &self.plan.lost, visit)?;
         self.findings.extend(decoded.findings.iter().cloned());
         self.replay(sealed, &decoded.found)?;
-        let missing = decoded.missing(sealed);
+        let missing = sealed.missing_records(decoded.found.records);
         let found = decoded.found.sealed(sealed.key_file);
         if missing.is_none() && found != *sealed {
             self.report(Inconsistency::Manifest { segment: sealed.segment });
@@ -170,7 +170,7 @@ impl<'a, D: Disk> Audit<'a, D> {
     fn check_locked(&mut self, sealed: &SealedSegment) -> Result<bool, OpenError> {
         self.replayed = None;
         let found = SealedFrames::read(&**self.disk, &self.reader, sealed, &self.plan.lost)?;
-        let missing = found.missing(sealed);
+        let missing = sealed.missing_records(found.frames.len() as u64);
         if missing.is_none() && !found.match_manifest(sealed) {
             self.report(Inconsistency::Manifest { segment: sealed.segment });
         }

@@ -5,7 +5,7 @@ pub(crate) mod audit;
 use super::InitialState;
 use crate::cipher::DataKeys;
 use crate::codec::Codec;
-use crate::format::manifest::{ManifestState, Shutdown};
+use crate::format::manifest::Shutdown;
 use crate::format::names::is_quarantine;
 use crate::format::sealed::SealedSegment;
 use crate::recovery::directory_scan::{DirectoryScan, FoundSegment};
@@ -179,11 +179,8 @@ fn inspect_once<D: Disk>(
         (None, InspectDepth::Records) => DataKeys::locked(&**disk, &dir_scan.data_keys())?,
     };
     let codec = Arc::new(Codec::new(Arc::new(Compression::None), keys));
-    let (known, boot) = match &dir_scan.manifest {
-        ManifestState::Known(manifest) => (Some(manifest), manifest.boot),
-        _ => (None, 0),
-    };
-    let plan = RecoveryPlan::new(&dir_scan, boot, VerifyLevel::Minimal);
+    let known = dir_scan.manifest.known();
+    let plan = RecoveryPlan::new(&dir_scan, known.map_or(0, |manifest| manifest.boot), VerifyLevel::Minimal);
     let manifest = known.map(|manifest| InspectedManifest {
         actor: manifest.actor,
         durability: manifest.durability,

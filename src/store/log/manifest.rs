@@ -46,13 +46,8 @@ impl ManifestStore {
     }
 
     /// Returns the partition metadata and pending hints as of the last sealed record.
-    pub(crate) fn meta_state(&self) -> &MetaState {
+    pub(crate) fn meta_state(&self) -> &Arc<MetaState> {
         &self.meta_state
-    }
-
-    /// Like [`Self::meta_state`], for a snapshot.
-    pub(super) fn shared_meta_state(&self) -> Arc<MetaState> {
-        Arc::clone(&self.meta_state)
     }
 
     /// Durably applies `change` and records that the log is synced up to `durable`. After an error the in-memory

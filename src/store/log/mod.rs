@@ -154,7 +154,7 @@ impl<D: Disk> Log<D> {
     pub fn key_snapshot(&self) -> KeySnapshot {
         let sealed = self.manifest.shared_segments();
         let codec = self.directory.reader().codec();
-        KeySnapshot::new(sealed, self.manifest.shared_meta_state(), self.writer.tails(), codec.clone())
+        KeySnapshot::new(sealed, self.manifest.meta_state().clone(), self.writer.tails(), codec.clone())
     }
 
     /// Returns the next background job, if any. No other is returned until it is passed to [`Log::finish_job`].

@@ -154,7 +154,7 @@ impl<D: Disk> Writer<D> {
             if !writer.is_serving {
                 return SegmentUse::Maintenance.into();
             }
-            claim_of(records.iter().map(|encoded| encoded.record), &manifest.shared_meta_state(), writer.tails())
+            claim_of(records.iter().map(|encoded| encoded.record), manifest.meta_state(), writer.tails())
         };
         if self.active.as_ref().is_none_or(|active| active.bytes - active.tail.end < total as u32) {
             self.roll_over(directory, manifest, first.sequence, total, claim(self, manifest))?;

@@ -123,35 +123,28 @@ impl DirectoryScan {
     fn scan_tail<D: Disk>(&mut self, disk: &D, heads: &BTreeMap<u32, Head>) -> Result<(), OpenError> {
         let ends = self.valid_ends(heads.values().filter_map(|(header, _)| header.as_ref()));
         for (segment, (header, length)) in heads {
-            match self.role(*segment, header.as_ref()) {
-                Role::Sealed => {}
-                Role::Obsolete => self.obsolete.push(*segment),
-                Role::Tail => {
-                    let Some(header) = header else {
-                        self.bad_headers.push(*segment);
-                        continue;
-                    };
-                    let file = disk.open(&segment_name(*segment))?;
-                    let length = u64::from(u32::MAX).min(*length);
-                    let limit = ends.get(segment).map_or(length, |end| length.min(u64::from(*end)));
-                    // Read them first, because a running node writes them after their records.
-                    let identifiers = read_identifiers(disk, *segment, header.generation)?;
-                    let scan = Scan::run(disk, &file, header, limit)?;
-                    self.segments.insert(*segment, FoundSegment { header: *header, scan, identifiers });
+            if let Some((sealed, _)) = &self.sealed {
+                if sealed.get(*segment).is_some() {
+                    continue;
+                }
+                if header.is_some_and(|header| header.origin == Origin::Compacted) || *segment < sealed.first_tail {
+                    self.obsolete.push(*segment);
+                    continue;
                 }
             }
+            let Some(header) = header else {
+                self.bad_headers.push(*segment);
+                continue;
+            };
+            let file = disk.open(&segment_name(*segment))?;
+            let length = u64::from(u32::MAX).min(*length);
+            let limit = ends.get(segment).map_or(length, |end| length.min(u64::from(*end)));
+            // Read them first, because a running node writes them after their records.
+            let identifiers = read_identifiers(disk, *segment, header.generation)?;
+            let scan = Scan::run(disk, &file, header, limit)?;
+            self.segments.insert(*segment, FoundSegment { header: *header, scan, identifiers });
         }
         Ok(())
-    }
-
-    fn role(&self, segment: u32, header: Option<&SegmentHeader>) -> Role {
-        let Some((sealed, _)) = &self.sealed else { return Role::Tail };
-        let compacted = header.is_some_and(|header| header.origin == Origin::Compacted);
-        match sealed.get(segment) {
-            Some(_) => Role::Sealed,
-            None if compacted || segment < sealed.first_tail => Role::Obsolete,
-            None => Role::Tail,
-        }
     }
 
     /// Returns the end of each segment's valid data, as recorded in its successor's header. Successors newer than the
@@ -166,10 +159,7 @@ impl DirectoryScan {
 
     /// Returns the newest segment that may hold acknowledged records.
     fn newest(&self) -> u32 {
-        match &self.manifest {
-            ManifestState::Known(manifest) => manifest.newest,
-            _ => u32::MAX,
-        }
+        self.manifest.known().map_or(u32::MAX, |manifest| manifest.newest)
     }
 
     /// Returns the unsealed segments after `newest`. They never held an acknowledged record.
@@ -231,13 +221,6 @@ impl DirectoryScan {
         }
         cuts
     }
-}
-
-/// How recovery treats a segment file.
-enum Role {
-    Sealed,
-    Tail,
-    Obsolete,
 }
 
 /// Returns the manifest's sealed segments and the checkpoint. Returns `None` if either file is unusable, because the

@@ -128,10 +128,7 @@ impl<D: Disk> Attempts<D> {
 
 /// Builds the manifest that the opened store will use.
 fn next_manifest(options: &OpenOptions, dir_scan: &DirectoryScan, plan: &RecoveryPlan) -> Manifest {
-    let known = match &dir_scan.manifest {
-        ManifestState::Known(manifest) => Some(&**manifest),
-        _ => None,
-    };
+    let known = dir_scan.manifest.known();
     let found = dir_scan.segments.keys().chain(&dir_scan.bad_headers).max().copied().unwrap_or(0);
     let newest = if plan.has_manifest { known.map_or(0, |manifest| manifest.newest) } else { found };
     let initial_state = match plan.outcome {

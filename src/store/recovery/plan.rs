@@ -67,9 +67,10 @@ impl RecoveryPlan {
             damage: Damage::TOTAL,
             findings: missing.ranges().map(|(from, to)| Finding::lost_records(from, to)).collect(),
         };
-        let minimum = if level >= VerifyLevel::ResetDamaged { Condition::Corrupt } else { Condition::Intact };
+        let has_losses = level >= VerifyLevel::ResetDamaged || !missing.is_empty();
+        let minimum = if has_losses { Condition::Corrupt } else { Condition::Intact };
         let condition = plan.check_sealed(dir_scan).max(plan.check_tail(dir_scan, manifest)).max(minimum);
-        plan.outcome = outcome(dir_scan, manifest, boot, condition.max(Condition::of_missing(&missing)));
+        plan.outcome = outcome(dir_scan, manifest, boot, condition);
         if let Some(manifest) = manifest.filter(|manifest| plan.knows_all_losses(dir_scan, manifest)) {
             plan.damage = Damage::of_tail(dir_scan.identifiers(manifest.newest), &missing, &plan.lost);
         }
@@ -222,18 +223,9 @@ enum Condition {
     Corrupt,
 }
 
-impl Condition {
-    fn of_missing(missing: &Intervals) -> Condition {
-        if missing.is_empty() { Condition::Intact } else { Condition::Corrupt }
-    }
-}
-
 /// Returns the manifest unless it is unreadable or older than the log.
 fn current_manifest(dir_scan: &DirectoryScan) -> Option<&Manifest> {
-    match &dir_scan.manifest {
-        ManifestState::Known(manifest) if !dir_scan.manifest_is_stale() => Some(manifest),
-        _ => None,
-    }
+    dir_scan.manifest.known().filter(|_| !dir_scan.manifest_is_stale())
 }
 
 /// Returns the manifest if recovery can rely on it. A compacted log also needs its checkpoint, without which removed

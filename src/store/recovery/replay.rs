@@ -29,7 +29,7 @@ use crate::segment::scan::{FrameRef, Window};
 use crate::segment::tail::TailSegment;
 use crate::{
     AppendError, Body, Disk, DiskError, DiskErrorKind, Finding, FindingKind, InitialState, Log, OpenError,
-    PartitionTable, PreviousEntry, ReadError, Reader, Record, RecordLocation, Sequence,
+    PartitionTable, PreviousEntry, ReadError, Reader, RecentDots, Record, RecordLocation, Sequence,
 };
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::DotSet;
@@ -54,12 +54,6 @@ pub(super) struct Recovery<D: Disk> {
     /// Holds only the recent dots until the indexes are rebuilt.
     tables: BTreeMap<PartitionId, PartitionTable>,
     findings: Vec<Finding>,
-}
-
-/// The partition metadata and the indexes as of the end of the log.
-struct Rebuilt {
-    meta_state: MetaState,
-    indexes: IndexBuilder,
 }
 
 impl<D: Disk> Recovery<D> {
@@ -130,7 +124,7 @@ impl<D: Disk> Recovery<D> {
         self.remove_unused_segments()?;
         self.verify_sealed()?;
         self.replay_tail()?;
-        let Rebuilt { meta_state, mut indexes } = self.rebuild()?;
+        let (meta_state, mut indexes) = self.rebuild()?;
         for (partition, meta) in meta_state.partitions {
             indexes.tables.entry(partition).or_default().set_meta(meta);
         }
@@ -172,7 +166,7 @@ impl<D: Disk> Recovery<D> {
             }
             let lost = self.manifest.current().lost_sequences();
             let decoded = DecodedSegment::read(self.directory.disk(), self.directory.reader(), &sealed, &lost, |_| {})?;
-            let missing = decoded.missing(&sealed);
+            let missing = sealed.missing_records(decoded.found.records);
             let needed = if intact { VerifyLevel::ResetDamaged } else { VerifyLevel::ResetClocks };
             if missing.is_some() && level < needed {
                 return Err(RecoveryError::Retry(needed, OpenError::Disk(incomplete(&sealed))));
@@ -296,15 +290,15 @@ impl<D: Disk> Recovery<D> {
             bytes += location.length as usize;
             batch.push((sequence, record.map_err(|_| OpenError::UndecodableRecord { sequence, location })?));
             if bytes >= COPY_BYTES {
-                self.copy_batch(&batch)?;
+                self.write_batch(&batch)?;
                 batch.clear();
                 bytes = 0;
             }
         }
-        self.copy_batch(&batch)
+        self.write_batch(&batch)
     }
 
-    fn copy_batch(&mut self, batch: &[(Sequence, Record)]) -> Result<(), OpenError> {
+    fn write_batch(&mut self, batch: &[(Sequence, Record)]) -> Result<(), OpenError> {
         for (_, record) in batch {
             remember(&mut self.tables, record);
         }
@@ -315,18 +309,19 @@ impl<D: Disk> Recovery<D> {
         Ok(())
     }
 
-    /// Rebuilds the indexes and the partition metadata. After corruption, also resets the clocks (clock-reset rule).
-    fn rebuild(&mut self) -> Result<Rebuilt, RecoveryError> {
+    /// Rebuilds the partition metadata and the indexes as of the end of the log. After corruption, also resets the clocks
+    /// (clock-reset rule).
+    fn rebuild(&mut self) -> Result<(MetaState, IndexBuilder), RecoveryError> {
         let before = self.meta_state_at_end();
         let tables = std::mem::take(&mut self.tables);
         let indexes = IndexBuilder::from_log(&self.view(), tables, &before).map_err(RecoveryError::key_file)?;
         let clocks = match self.plan.outcome {
             _ if self.plan.resets() => self.reset_clocks(&before, &indexes)?,
             _ if self.plan.restores() => clocks_of(&before),
-            _ => return Ok(Rebuilt { meta_state: before, indexes }),
+            _ => return Ok((before, indexes)),
         };
         self.write_resets(clocks, &before)?;
-        Ok(Rebuilt { meta_state: self.meta_state_at_end(), indexes })
+        Ok((self.meta_state_at_end(), indexes))
     }
 
     /// Starts a new segment, whose header records where the valid part of the torn one ends.
@@ -340,7 +335,7 @@ impl<D: Disk> Recovery<D> {
 
     /// Returns the checkpointed state with the unsealed segments applied.
     fn meta_state_at_end(&self) -> MetaState {
-        let mut meta_state = self.manifest.meta_state().clone();
+        let mut meta_state = MetaState::clone(self.manifest.meta_state());
         for tail in self.writer.tails() {
             meta_state.apply(&tail.delta);
         }
@@ -372,9 +367,8 @@ impl<D: Disk> Recovery<D> {
             let vote = before.votes.get(&partition).filter(|_| !self.plan.damage.votes.contains(partition));
             records.extend(vote.map(|vote| Record { partition, body: Body::Vote(vote.clone()) }));
         }
-        let entries = EncodedRecord::all_after(self.directory.reader().codec(), self.writer.last(), &records);
-        self.writer.write(&mut self.directory, &mut self.manifest, &entries).map_err(append_failed)?;
-        Ok(())
+        let sequences = (self.writer.last().0 + 1..).map(Sequence);
+        self.write_batch(&Vec::from_iter(sequences.zip(records)))
     }
 
     /// Reloads the residual contexts of keys whose context exceeds the clock (log-ordering rule).
@@ -387,7 +381,7 @@ impl<D: Disk> Recovery<D> {
         for (location, before) in residuals {
             let Record { partition, body } = self.directory.reader().read(location).map_err(RecoveryError::record)?;
             if let (Some(table), Body::Object { key, object, .. }) = (tables.get_mut(&partition), &body) {
-                table.restore_residual(key, location, object, &before);
+                table.replace_entry(key, location, object, &before);
             }
         }
         Ok(())
@@ -491,7 +485,7 @@ fn clocks_of(meta_state: &MetaState) -> BTreeMap<PartitionId, DotSet> {
 fn remember(tables: &mut BTreeMap<PartitionId, PartitionTable>, record: &Record) {
     match &record.body {
         Body::Object { key, dots, .. } => tables.entry(record.partition).or_default().remember(key, dots),
-        Body::Drop => tables.entry(record.partition).or_default().clear_recent(),
+        Body::Drop => tables.entry(record.partition).or_default().recent = RecentDots::default(),
         _ => {}
     }
 }

@@ -41,11 +41,6 @@ impl SealedFrames {
         Ok(SealedFrames { findings: unreadable.chain(bad).collect(), frames: scan.frames })
     }
 
-    /// Returns a `LostRecords` finding if there are fewer records than the manifest lists.
-    pub(crate) fn missing(&self, sealed: &SealedSegment) -> Option<Finding> {
-        missing(sealed, self.frames.len() as u64)
-    }
-
     /// Returns whether the frames match the counts in the manifest.
     pub(crate) fn match_manifest(&self, sealed: &SealedSegment) -> bool {
         let bytes: u64 = self.frames.iter().map(|frame_ref| u64::from(frame_ref.location.length)).sum();
@@ -92,17 +87,6 @@ impl DecodedSegment {
         }
         Ok(decoded)
     }
-
-    /// Returns a `LostRecords` finding if there are fewer records than the manifest lists.
-    pub(crate) fn missing(&self, sealed: &SealedSegment) -> Option<Finding> {
-        missing(sealed, self.found.records)
-    }
-}
-
-fn missing(sealed: &SealedSegment, found: u64) -> Option<Finding> {
-    let count = sealed.records.checked_sub(found).filter(|count| *count > 0)?;
-    let from = sealed.sequences.map_or(0, |(lowest, _)| lowest.0);
-    Some(Finding { segment: sealed.segment, ..Finding::lost_records(from, from + count - 1) })
 }
 
 /// Builds a header with only the fields needed to verify frames.

@@ -141,14 +141,6 @@ impl<'a> EncodedRecord<'a> {
         EncodedRecord { sequence, record, payload: Cow::Owned(Payload::of(codec, record)) }
     }
 
-    /// Encodes `records` with consecutive sequence numbers after `last`.
-    pub(crate) fn all_after(codec: &Codec, last: Sequence, records: &'a [Record]) -> Vec<Self> {
-        (last.0 + 1..)
-            .zip(records)
-            .map(|(sequence, record)| EncodedRecord::of(codec, Sequence(sequence), record))
-            .collect()
-    }
-
     /// Returns the size of the record's frame.
     pub(crate) fn frame_bytes(&self) -> usize {
         frame_bytes(self.payload.stored.stored_bytes())

@@ -184,19 +184,13 @@ impl<D: Disk> Reader<D> {
         location: RecordLocation,
         visit: impl FnOnce(&Frame<'_>, &Codec) -> T,
     ) -> Result<T, ReadError> {
-        let (generation, bytes) = self.read_bytes(location)?;
-        frame_in(location, generation, &bytes).map(|frame| visit(&frame, &self.codec))
-    }
-
-    /// Returns the segment's generation and the bytes at `location`.
-    fn read_bytes(&self, location: RecordLocation) -> Result<(u64, Vec<u8>), ReadError> {
         let corrupt = |reason| ReadError::Corrupt { location, reason };
         if location.length as usize > MAX_FRAME_BYTES {
             return Err(corrupt("length exceeds the maximum frame size"));
         }
         let OpenSegment { file, generation } = self.file(location.segment)?.ok_or(corrupt(ReadError::NO_SEGMENT))?;
         let bytes = self.frame_bytes(&file, location).map_err(ReadError::Disk)?;
-        Ok((generation, bytes))
+        frame_in(location, generation, &bytes).map(|frame| visit(&frame, &self.codec))
     }
 
     /// Reads the frame at `location` without verifying it. A rounded-up length may reach into unreadable bytes after

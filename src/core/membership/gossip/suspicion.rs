@@ -25,17 +25,11 @@ const MAX_MULTIPLIER: u32 = 3;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Suspicion {
     since: Time,
-    limits: Limits,
-    accusers: BTreeSet<NodeId>,
-}
-
-/// The range of a suspicion's timeout.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Limits {
+    /// The timeout starts at [`MAX_MULTIPLIER`] times this.
     shortest: Duration,
-    longest: Duration,
     /// The number of confirmations at which the timeout is `shortest`.
     wanted: usize,
+    accusers: BTreeSet<NodeId>,
 }
 
 impl Suspicion {
@@ -44,13 +38,12 @@ impl Suspicion {
         let shortest = shortest_timeout(config.probe_interval, config.suspicion_multiplier, reachable);
         // The suspect and its first accuser cannot confirm.
         let wanted = CONFIRMATIONS.min(reachable.saturating_sub(2));
-        let limits = Limits { shortest, longest: shortest.saturating_mul(MAX_MULTIPLIER), wanted };
-        Self { since: now, limits, accusers: accuser.into_iter().collect() }
+        Self { since: now, shortest, wanted, accusers: accuser.into_iter().collect() }
     }
 
     /// Counts another accuser. Returns whether that shortened the timeout.
     pub(super) fn confirm(&mut self, accuser: NodeId) -> bool {
-        self.confirmations() < self.limits.wanted && self.accusers.insert(accuser)
+        self.confirmations() < self.wanted && self.accusers.insert(accuser)
     }
 
     /// Returns the accuser with the lowest id.
@@ -60,7 +53,7 @@ impl Suspicion {
 
     /// Returns when the suspect is declared down.
     pub(super) fn deadline(&self) -> Time {
-        self.since + self.limits.timeout(self.confirmations())
+        self.since + self.timeout(self.confirmations())
     }
 
     /// Returns how long the suspicion has lasted, without pauses of this process.
@@ -76,16 +69,15 @@ impl Suspicion {
     fn confirmations(&self) -> usize {
         self.accusers.len().saturating_sub(1)
     }
-}
 
-impl Limits {
     /// The timeout decreases with the logarithm of the number of confirmations.
     fn timeout(&self, confirmations: usize) -> Duration {
         if confirmations >= self.wanted {
             return self.shortest;
         }
         let fraction = ((confirmations + 1) as f64).ln() / ((self.wanted + 1) as f64).ln();
-        self.longest - (self.longest - self.shortest).mul_f64(fraction)
+        let longest = self.shortest.saturating_mul(MAX_MULTIPLIER);
+        longest - (longest - self.shortest).mul_f64(fraction)
     }
 }
 

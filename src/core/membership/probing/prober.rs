@@ -43,7 +43,7 @@ impl Prober {
         let was_probed = neighbor.probe.take().is_some();
         if was_probed || cx.health.score() == 0 {
             let grace = if me < node { Duration::ZERO } else { cx.config.ping_timeout / 2 };
-            neighbor.wait_until(cx.now + limit + grace);
+            neighbor.due = cx.now + limit + grace;
         }
         if was_probed {
             cx.health.improve();
@@ -77,7 +77,7 @@ impl Prober {
         while let Some(neighbor) = self.watch.due(cx.now) {
             let node = neighbor.node;
             let proximity = neighbor.proximity;
-            neighbor.wait_until(cx.now + step);
+            neighbor.due = cx.now + step;
             let (next, sequence) = match &mut neighbor.probe {
                 Some(probe) => (probe.next(), probe.sequence()),
                 none => (Next::Ping, none.insert(Probe::new(gossip.next_sequence())).sequence()),
@@ -114,7 +114,7 @@ impl Prober {
     fn fail_probe(&mut self, cx: &mut Context<'_>, gossip: &mut Gossip, node: NodeId, proximity: Proximity) {
         let limit = silence_limit(cx.config, self.watch.len());
         let Some(neighbor) = self.watch.get_mut(node) else { return };
-        neighbor.wait_until(cx.now + limit);
+        neighbor.due = cx.now + limit;
         let penalty = neighbor.probe.take().map_or(0, |probe| probe.health_penalty());
         if proximity == Proximity::Near {
             cx.health.worsen(penalty);

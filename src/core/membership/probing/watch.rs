@@ -11,7 +11,7 @@ pub(super) struct Neighbor {
     pub(super) node: NodeId,
     pub(super) proximity: Proximity,
     /// When to send the next ping, unless a message arrives first.
-    due: Time,
+    pub(super) due: Time,
     /// The probe in progress, if any.
     pub(super) probe: Option<Probe>,
 }
@@ -63,11 +63,5 @@ impl Watch {
         for neighbor in self.0.iter_mut() {
             neighbor.due = neighbor.due + by;
         }
-    }
-}
-
-impl Neighbor {
-    pub(super) fn wait_until(&mut self, due: Time) {
-        self.due = due;
     }
 }
