@@ -19,7 +19,7 @@ use std::time::Duration;
 const MAX_PASSES: usize = 8;
 
 /// The limits of one attempt to read a snapshot.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Attempt {
     /// How long writes may wait. With `None` they do not wait, and any write fails the attempt.
     lease: Option<Duration>,
@@ -40,7 +40,7 @@ pub(super) const ATTEMPTS: [Attempt; 6] = [
 ];
 
 /// An attempt in progress.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Snapshot {
     prefix: Bytes,
     timeout_ms: u64,
@@ -62,15 +62,7 @@ impl Snapshot {
         attempt: Attempt,
         timeout_ms: u64,
     ) -> Result<(Snapshot, Option<Hold>), ListingError> {
-        let mut snapshot = Snapshot {
-            prefix,
-            timeout_ms,
-            remaining: attempt,
-            hold: None,
-            stored: None,
-            first_to_expire: None,
-            has_expired: false,
-        };
+        let mut snapshot = Snapshot { prefix, timeout_ms, remaining: attempt, ..Snapshot::default() };
         let Some(lease) = attempt.lease else { return Ok((snapshot, None)) };
         let (mut hold, locked) = match snapshot.execute(io, SnapshotOperation::Hold(lease)).await {
             Outcome::Strong(StrongOutcome::Held(hold, locked)) => (*hold, locked),

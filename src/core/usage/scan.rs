@@ -21,7 +21,7 @@ const RANGE_KEYS: usize = 4096;
 const UNCOUNTED_OUTCOME_BYTES: u64 = 64 << 20;
 
 /// One measurement of a store, in steps of a few milliseconds. It includes all writes from before its first step.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct UsageScan {
     /// The position of each prefix in `bytes`.
     positions: PrefixMap<usize>,
@@ -56,12 +56,8 @@ impl UsageScan {
         UsageScan {
             positions: PrefixMap::new(prefixes.iter().cloned().zip(0..)),
             remaining,
-            counted_upload: None,
-            outcome_bytes: BTreeMap::new(),
-            histories: BTreeMap::new(),
             bytes: vec![PartitionBytes::new(); prefixes.len()],
-            uploads: Vec::new(),
-            largest: None,
+            ..UsageScan::default()
         }
     }
 

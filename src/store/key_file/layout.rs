@@ -23,9 +23,10 @@ const FORMAT: u32 = 1;
 const HEADER_CHECKSUM_AT: usize = 28;
 
 /// The uses of the format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum FileKind {
     /// The key file of a segment.
+    #[default]
     Keys,
     /// An index file. Each key is preceded by the id of its definition and a term. The header has the file's stamp in
     /// place of the generation, and a list of the ids precedes the block index.

@@ -23,7 +23,7 @@ const CHUNK_KEY_BYTES: usize = 256 << 10;
 const INFALLIBLE_READ: &str = "in-memory chunks are always readable";
 
 /// Collects the key entries of one segment. Clones copy fewer than [`BATCH_ENTRIES`] entries, and share the rest.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct KeyRun {
     kind: FileKind,
     segment: u32,
@@ -46,17 +46,7 @@ struct Batch {
 impl KeyRun {
     /// Creates an empty run for a segment.
     pub(crate) fn new(segment: u32, generation: u64, segment_key: SegmentKey) -> KeyRun {
-        KeyRun {
-            kind: FileKind::Keys,
-            segment,
-            generation,
-            segment_key,
-            closed: Vec::new(),
-            batches: Vec::new(),
-            open: Vec::new(),
-            open_key_bytes: 0,
-            len: 0,
-        }
+        KeyRun { segment, generation, segment_key, ..KeyRun::default() }
     }
 
     /// Makes [`write_index_file`](super::write_index_file) store the run as the index file with this stamp.

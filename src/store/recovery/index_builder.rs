@@ -23,6 +23,7 @@ pub(super) struct LogView<'a, D: Disk> {
 }
 
 /// The result of merging the key entries of all segments.
+#[derive(Default)]
 pub(super) struct IndexBuilder {
     /// Tables with their indexes and data hashes filled in. Clocks and residual contexts are added later.
     pub(super) tables: BTreeMap<PartitionId, PartitionTable>,
@@ -67,13 +68,7 @@ impl IndexBuilder {
         meta_state: &MetaState,
     ) -> Result<IndexBuilder, KeyFileError> {
         let mut merge = Merge::new(sources(log)?)?;
-        let mut indexes = IndexBuilder {
-            tables,
-            residuals: Vec::new(),
-            hints: BTreeMap::new(),
-            recent: RecentRecords::default(),
-            slots: Vec::new(),
-        };
+        let mut indexes = IndexBuilder { tables, ..IndexBuilder::default() };
         let mut newest = Newest::default();
         while let Some((segment, entry)) = merge.next()? {
             if entry.kind != EntryKind::Hint && !meta_state.keeps(entry.partition, entry.sequence) {

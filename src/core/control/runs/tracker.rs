@@ -24,9 +24,10 @@ const FULL_LEASE: Duration = Duration::from_secs(4);
 const SAVE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Whether peers have confirmed that this node's disk has everything that the node ever reported to them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum StoreCheck {
     /// The check is in progress. The node serves no data requests.
+    #[default]
     Pending,
     /// The check is taking too long. The node exchanges no data with peers, and serves the sloppy requests that it can
     /// serve alone.
@@ -135,7 +136,7 @@ struct Link {
 }
 
 /// The progress of the check that follows a start.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Startup {
     check: StoreCheck,
     /// The peers whose record of this node has been compared with the history.
@@ -204,19 +205,12 @@ impl RunTracker {
     /// Creates the tracker of node `me`, which has `shards` shards. `history` is the durable result of
     /// [`RunHistory::start_run`].
     pub(crate) fn new(me: NodeId, history: RunHistory, shards: usize) -> Self {
-        let check = StoreCheck::Pending;
         Self {
             me,
             shards: shards.max(1),
             durability: Durability::default(),
             links: BTreeMap::new(),
-            startup: Startup {
-                check,
-                checked_by: BTreeSet::new(),
-                unreachable: BTreeSet::new(),
-                started_at: None,
-                first_report_at: None,
-            },
+            startup: Startup::default(),
             rollback: None,
             rollbacks: 0,
             readmission: None,

@@ -3,7 +3,6 @@
 use super::identity::Identity;
 use dunlin_model::base::NodeId;
 use serde::{Deserialize, Serialize};
-use std::cmp::Ordering;
 use std::sync::Arc;
 
 /// Maximum number of members, including those that are down or have left. Members are never removed and take about 1
@@ -59,13 +58,7 @@ impl Member {
     /// The order is total, so all nodes keep the same record regardless of arrival order. Records that differ only in
     /// identity come from two processes with the same id, and the tie is broken arbitrarily but consistently.
     pub fn supersedes(&self, stored: &Member) -> bool {
-        match (self.incarnation.cmp(&stored.incarnation), self.state.cmp(&stored.state)) {
-            (Ordering::Greater, _) => true,
-            (Ordering::Less, _) => false,
-            (Ordering::Equal, Ordering::Greater) => true,
-            (Ordering::Equal, Ordering::Less) => false,
-            (Ordering::Equal, Ordering::Equal) => self.identity > stored.identity,
-        }
+        (self.incarnation, self.state, &self.identity) > (stored.incarnation, stored.state, &stored.identity)
     }
 
     /// Returns this record with another state and the same incarnation.

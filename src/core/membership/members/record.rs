@@ -62,20 +62,17 @@ impl Record {
     /// Expands the record, using the identity in `stored` if it is brief. Returns `None` if that identity is missing or
     /// different. The hash is compared only if the record is newer.
     pub(crate) fn resolve(&self, stored: Option<&Member>) -> Option<Member> {
-        let incarnation = self.incarnation;
-        let state = self.state;
         let identity = match &self.subject {
             Subject::Full(identity) => Arc::clone(identity),
             Subject::Brief(_, hash) => {
                 let stored = stored?;
-                let newer = (incarnation, state) > (stored.incarnation, stored.state);
-                if newer && *hash != hash_of(&stored.identity) {
+                if !self.repeats(stored) && *hash != hash_of(&stored.identity) {
                     return None;
                 }
                 Arc::clone(&stored.identity)
             }
         };
-        Some(Member { identity, incarnation, state })
+        Some(Member { identity, incarnation: self.incarnation, state: self.state })
     }
 
     /// Returns whether the record is within all limits and, if it is full, belongs to `cluster`.
