@@ -1,20 +1,14 @@
 //! Metrics for queries by value and their indexes.
 
+use super::Labeled;
 use dunlin_store::IndexStatus;
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct PlanLabel {
-    plan: &'static str,
-}
-
 #[derive(Debug, Default)]
 pub(super) struct FindMetrics {
-    queries: Family<PlanLabel, Counter>,
+    queries: Labeled<Counter>,
     missing_files: Gauge,
     written_files: Counter,
     file_bytes: Gauge,
@@ -30,7 +24,7 @@ impl FindMetrics {
     }
 
     pub(super) fn count_query(&self, plan: &'static str) {
-        self.queries.get_or_create(&PlanLabel { plan }).inc();
+        self.queries.get_or_create(&[("plan", plan)]).inc();
     }
 
     pub(super) fn observe(&self, status: &IndexStatus) {

@@ -42,6 +42,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use quorums::QuorumMetrics;
 use std::collections::BTreeMap;
+use std::hash::Hash;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -55,6 +56,9 @@ pub(crate) const LATENCY_BUCKETS: [f64; 14] =
 /// Content type of [`Metrics::render`].
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
+/// A family with one label, which is a name and a value of type `V`.
+type Labeled<M, V = &'static str> = Family<[(&'static str, V); 1], M>;
+
 /// All metrics of a node. They can be updated from any thread.
 #[derive(Debug)]
 pub struct Metrics {
@@ -66,10 +70,10 @@ pub struct Metrics {
     connections: Gauge,
     connections_shed: Counter,
     watches: WatchMetrics,
-    certificates: Family<CertificateLabel, Gauge>,
-    hints: Family<TargetLabel, Gauge>,
-    hint_bytes: Family<TargetLabel, Gauge>,
-    members: Family<StateLabel, Gauge>,
+    certificates: Labeled<Gauge>,
+    hints: Labeled<Gauge, String>,
+    hint_bytes: Labeled<Gauge, String>,
+    members: Labeled<Gauge>,
     partitions_bootstrapping: Gauge,
     transfers: TransferMetrics,
     local_partitions: PartitionMetrics,
@@ -81,7 +85,7 @@ pub struct Metrics {
     errors: ErrorMetrics,
     find: FindMetrics,
     namespaces: NamespaceMetrics,
-    lag: Family<ThreadLabel, Histogram, fn() -> Histogram>,
+    lag: Labeled<Histogram>,
     requests_in_flight: Family<InFlightLabels, Gauge>,
     flushes: Histogram,
     /// The same samples for reports, because a `Histogram` cannot be read.
@@ -123,32 +127,12 @@ struct OperationLabel {
     operation: &'static str,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct CertificateLabel {
-    certificate: &'static str,
-}
-
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct EventLabel(NodeEvent);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct TargetLabel {
-    target: String,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ThreadLabel {
-    thread: &'static str,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct InFlightLabels {
     shard: u64,
-    state: &'static str,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct StateLabel {
     state: &'static str,
 }
 
@@ -294,7 +278,7 @@ impl Metrics {
 
     /// Records how late a timer fired on `thread`.
     pub fn observe_lag(&self, thread: &'static str, late: Duration) {
-        self.lag.get_or_create(&ThreadLabel { thread }).observe(late.as_secs_f64());
+        self.lag.get_or_create(&[("thread", thread)]).observe(late.as_secs_f64());
     }
 
     /// Sets a shard's numbers of requests in flight and queued.
@@ -428,7 +412,7 @@ impl Metrics {
     /// Sets the expiry time of a certificate in Unix seconds. Does nothing for `None`.
     pub fn certificate(&self, certificate: &'static str, expires_at: Option<i64>) {
         if let Some(expires_at) = expires_at {
-            self.certificates.get_or_create(&CertificateLabel { certificate }).set(expires_at);
+            self.certificates.get_or_create(&[("certificate", certificate)]).set(expires_at);
         }
     }
 
@@ -447,16 +431,11 @@ impl Metrics {
     fn observe(&self, status: &ClusterStatus) {
         self.process.observe();
         self.peers.observe_status(status);
-        self.hints.clear();
-        self.hint_bytes.clear();
-        for hint in &status.hints {
-            let label = TargetLabel { target: status.name_of(hint.target) };
-            self.hints.get_or_create(&label).set(gauge(hint.count));
-            self.hint_bytes.get_or_create(&label).set(gauge(hint.bytes));
-        }
+        replace(&self.hints, "target", status.hints.iter().map(|hint| (status.name_of(hint.target), hint.count)));
+        replace(&self.hint_bytes, "target", status.hints.iter().map(|hint| (status.name_of(hint.target), hint.bytes)));
         for state in MemberState::ALL {
             let count = status.members.iter().filter(|member| member.state == state).count();
-            self.members.get_or_create(&StateLabel { state: state.name() }).set(gauge(count as u64));
+            self.members.get_or_create(&[("state", state.name())]).set(gauge(count as u64));
         }
         self.partitions_bootstrapping.set(gauge(status.partitions_bootstrapping.len() as u64));
         self.transfers.observe(status);
@@ -485,6 +464,14 @@ impl EncodeLabelSet for EventLabel {
 /// Sets a counter to a total that is maintained elsewhere.
 fn total(counter: &Counter, count: u64) {
     counter.inner().store(count, Ordering::Relaxed);
+}
+
+/// Replaces all gauges of `family` with one for each value of `label`.
+fn replace<V: Clone + Hash + Eq>(family: &Labeled<Gauge, V>, label: &'static str, all: impl Iterator<Item = (V, u64)>) {
+    family.clear();
+    for (value, amount) in all {
+        family.get_or_create(&[(label, value)]).set(gauge(amount));
+    }
 }
 
 fn gauge(value: u64) -> i64 {

@@ -2,13 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::gauge;
+use super::{Labeled, gauge, replace};
 use dunlin_api::{ClusterStatus, PartitionStatus};
-use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-
-type ByPartition = Family<[(&'static str, u32); 1], Gauge>;
 
 /// Totals over the partitions for which this node is a primary, and the outliers of the cluster.
 #[derive(Debug, Default)]
@@ -16,16 +13,16 @@ pub(super) struct PartitionMetrics {
     keys: Gauge,
     internal_objects: Gauge,
     record_bytes: Gauge,
-    stored_bytes: Family<[(&'static str, &'static str); 1], Gauge>,
+    stored_bytes: Labeled<Gauge>,
     residual_contexts: Gauge,
     clock_gaps: Gauge,
     missing_votes: Gauge,
     disk_stalled: Gauge,
     unavailable: Gauge,
     register_entries: Gauge,
-    large_bytes: ByPartition,
-    large_keys: ByPartition,
-    busy_rate: ByPartition,
+    large_bytes: Labeled<Gauge, u32>,
+    large_keys: Labeled<Gauge, u32>,
+    busy_rate: Labeled<Gauge, u32>,
 }
 
 impl PartitionMetrics {
@@ -72,15 +69,8 @@ impl PartitionMetrics {
         self.unavailable.set(gauge(unavailable.len() as u64));
         self.missing_votes.set(gauge(status.missing_votes as u64));
         let outliers = &status.outliers;
-        replace(&self.large_bytes, outliers.large.iter().map(|large| (large.partition, large.bytes)));
-        replace(&self.large_keys, outliers.large.iter().map(|large| (large.partition, large.keys)));
-        replace(&self.busy_rate, outliers.busy.iter().map(|busy| (busy.partition, busy.requests_per_second)));
-    }
-}
-
-fn replace(family: &ByPartition, values: impl Iterator<Item = (u32, u64)>) {
-    family.clear();
-    for (partition, value) in values {
-        family.get_or_create(&[("partition", partition)]).set(gauge(value));
+        replace(&self.large_bytes, "partition", outliers.large.iter().map(|large| (large.partition, large.bytes)));
+        replace(&self.large_keys, "partition", outliers.large.iter().map(|large| (large.partition, large.keys)));
+        replace(&self.busy_rate, "partition", outliers.busy.iter().map(|of| (of.partition, of.requests_per_second)));
     }
 }

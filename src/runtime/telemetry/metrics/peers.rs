@@ -1,24 +1,18 @@
 //! Metrics for messages and connections between nodes, and for the state that all nodes share.
 
-use super::{gauge, total};
+use super::{Labeled, gauge, total};
 use crate::transport::TransportCounters;
 use dunlin_api::ClusterStatus;
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OutcomeLabel {
-    outcome: &'static str,
-}
-
 /// Copies of the transport's counters, and of figures in the status.
 #[derive(Debug, Default)]
 pub(super) struct PeerMetrics {
-    messages: Family<OutcomeLabel, Counter>,
-    connections: Family<OutcomeLabel, Counter>,
+    messages: Labeled<Counter>,
+    connections: Labeled<Counter>,
     setting_differences: Gauge,
     layout_nodes: Gauge,
     unfinished_restores: Gauge,
@@ -70,7 +64,7 @@ impl PeerMetrics {
         ];
         for (family, counts) in [(&self.messages, &messages[..]), (&self.connections, &connections[..])] {
             for (outcome, count) in counts {
-                total(&family.get_or_create(&OutcomeLabel { outcome }), *count);
+                total(&family.get_or_create(&[("outcome", *outcome)]), *count);
             }
         }
     }

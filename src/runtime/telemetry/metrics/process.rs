@@ -2,7 +2,6 @@
 
 use super::gauge;
 use dunlin_host::platform::platform;
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
@@ -18,18 +17,13 @@ pub(super) struct ProcessMetrics {
     open_files: Gauge,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Build {
-    version: &'static str,
-}
-
 impl ProcessMetrics {
     pub(super) fn new() -> Self {
         let mut registry = Registry::default();
         let cpu_seconds = Counter::default();
         let resident_bytes = Gauge::default();
         let open_files = Gauge::default();
-        registry.register("dunlin_build", "Build information", Info::new(Build { version: env!("CARGO_PKG_VERSION") }));
+        registry.register("dunlin_build", "Build information", Info::new([("version", env!("CARGO_PKG_VERSION"))]));
         registry.register("process_cpu_seconds", "User and system CPU time", cpu_seconds.clone());
         registry.register(
             "process_resident_memory_bytes",

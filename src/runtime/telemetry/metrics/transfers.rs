@@ -1,30 +1,23 @@
 //! Metrics for the progress of bootstrap and hinted handoff.
 
-use super::{TargetLabel, gauge, total};
+use super::{Labeled, gauge, replace, total};
 use dunlin_api::{ClusterStatus, TransferStatus};
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OwnerLabel {
-    owner: String,
-}
 
 /// Bootstrap transfers by source node, and estimates of the work that is left.
 #[derive(Debug, Default)]
 pub(super) struct TransferMetrics {
-    copies: Family<OwnerLabel, Counter>,
-    objects: Family<OwnerLabel, Counter>,
-    bytes: Family<OwnerLabel, Counter>,
-    retries: Family<OwnerLabel, Counter>,
+    copies: Labeled<Counter, String>,
+    objects: Labeled<Counter, String>,
+    bytes: Labeled<Counter, String>,
+    retries: Labeled<Counter, String>,
     idle_seconds: Gauge,
     percent: Gauge,
     keys_left: Gauge,
     seconds_left: Gauge,
-    hint_seconds_left: Family<TargetLabel, Gauge>,
+    hint_seconds_left: Labeled<Gauge, String>,
 }
 
 impl TransferMetrics {
@@ -49,7 +42,7 @@ impl TransferMetrics {
 
     pub(super) fn observe(&self, status: &ClusterStatus) {
         for TransferStatus { owner, copies, objects, bytes, retries, .. } in &status.transfers {
-            let label = OwnerLabel { owner: owner.clone() };
+            let label = [("owner", owner.clone())];
             let all =
                 [(&self.copies, copies), (&self.objects, objects), (&self.bytes, bytes), (&self.retries, retries)];
             for (family, count) in all {
@@ -62,9 +55,7 @@ impl TransferMetrics {
         self.percent.set(bootstrap.map_or(100, |of| gauge(of.percent)));
         self.keys_left.set(bootstrap.map_or(0, |of| gauge(of.keys_total.saturating_sub(of.keys_done))));
         self.seconds_left.set(bootstrap.map_or(0, |of| of.seconds_left.map_or(-1, gauge)));
-        self.hint_seconds_left.clear();
-        for (hint, seconds) in status.hints.iter().filter_map(|hint| Some((hint, hint.seconds_left?))) {
-            self.hint_seconds_left.get_or_create(&TargetLabel { target: hint.name.clone() }).set(gauge(seconds));
-        }
+        let estimates = status.hints.iter().filter_map(|hint| Some((hint.name.clone(), hint.seconds_left?)));
+        replace(&self.hint_seconds_left, "target", estimates);
     }
 }
