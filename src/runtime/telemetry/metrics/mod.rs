@@ -60,9 +60,8 @@ pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; cha
 type Labeled<M, V = &'static str> = Family<[(&'static str, V); 1], M>;
 
 /// All metrics of a node. They can be updated from any thread.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Metrics {
-    registry: Registry,
     process: ProcessMetrics,
     requests: ThreadFamily<RequestLabels, Count>,
     latency: ThreadFamily<OperationLabel, Latencies>,
@@ -85,10 +84,9 @@ pub struct Metrics {
     errors: ErrorMetrics,
     find: FindMetrics,
     namespaces: NamespaceMetrics,
-    lag: Labeled<Histogram>,
     requests_in_flight: Family<InFlightLabels, Gauge>,
-    flushes: Histogram,
-    /// The same samples for reports, because a `Histogram` cannot be read.
+    histograms: Histograms,
+    /// The samples of `histograms.flushes` for reports, because a `Histogram` cannot be read.
     flush_latency: ThreadFamily<(), Latencies>,
     flushed_records: Counter,
     layout_version: Gauge,
@@ -105,6 +103,13 @@ pub struct Metrics {
     cache_hits: Counter,
     cache_misses: Counter,
     cache_bytes: Gauge,
+}
+
+/// The metrics that need their bucket bounds when they are created.
+#[derive(Debug)]
+struct Histograms {
+    lag: Labeled<Histogram>,
+    flushes: Histogram,
 }
 
 /// The result of a record cache lookup.
@@ -137,58 +142,12 @@ struct InFlightLabels {
 }
 
 impl Metrics {
-    /// Creates and registers all metrics.
+    /// Creates all metrics.
     pub fn new() -> Metrics {
-        let mut metrics = Metrics {
-            registry: Registry::with_prefix("dunlin"),
-            process: ProcessMetrics::new(),
-            requests: ThreadFamily::default(),
-            latency: ThreadFamily::default(),
-            events: ThreadFamily::default(),
-            connections: Gauge::default(),
-            connections_shed: Counter::default(),
-            watches: WatchMetrics::default(),
-            certificates: Family::default(),
-            hints: Family::default(),
-            hint_bytes: Family::default(),
-            members: Family::default(),
-            partitions_bootstrapping: Gauge::default(),
-            transfers: TransferMetrics::default(),
-            local_partitions: PartitionMetrics::default(),
-            memory: MemoryMetrics::default(),
-            large_values: LargeValueMetrics::default(),
-            peers: PeerMetrics::default(),
-            clocks: ClockMetrics::default(),
-            quorums: QuorumMetrics::default(),
-            errors: ErrorMetrics::default(),
-            find: FindMetrics::default(),
-            namespaces: NamespaceMetrics::default(),
-            lag: Family::new_with_constructor(|| Histogram::new(LATENCY_BUCKETS)),
-            requests_in_flight: Family::default(),
-            flushes: Histogram::new(LATENCY_BUCKETS),
-            flush_latency: ThreadFamily::default(),
-            flushed_records: Counter::default(),
-            layout_version: Gauge::default(),
-            cluster_version: Gauge::default(),
-            live_layouts: Gauge::default(),
-            ready: Gauge::default(),
-            disk_free_bytes: Gauge::default(),
-            compactions: Counter::default(),
-            scrub_bytes: Counter::default(),
-            scrub_rounds: Counter::default(),
-            corrupt_records: Counter::default(),
-            repaired_records: Counter::default(),
-            restart_needed: Gauge::default(),
-            cache_hits: Counter::default(),
-            cache_misses: Counter::default(),
-            cache_bytes: Gauge::default(),
-        };
-        metrics.register();
-        metrics
+        Metrics::default()
     }
 
-    fn register(&mut self) {
-        let registry = &mut self.registry;
+    fn register(&self, registry: &mut Registry) {
         registry.register("http_requests", "HTTP requests served", self.requests.clone());
         registry.register(
             "http_request_duration_seconds",
@@ -225,10 +184,11 @@ impl Metrics {
         self.find.register(registry);
         self.namespaces.register(registry);
         let lag = "Delay between the deadline of a timer and its thread waking up";
-        registry.register("scheduler_lag_seconds", lag, self.lag.clone());
+        registry.register("scheduler_lag_seconds", lag, self.histograms.lag.clone());
         let in_flight = "Client requests in flight or queued, per shard";
         registry.register("requests_in_flight", in_flight, self.requests_in_flight.clone());
-        registry.register("flush_duration_seconds", "Time to make a batch of records durable", self.flushes.clone());
+        let flush = "Time to make a batch of records durable";
+        registry.register("flush_duration_seconds", flush, self.histograms.flushes.clone());
         registry.register("flushed_records", "Records made durable", self.flushed_records.clone());
         registry.register("layout_version", "Version of the current layout", self.layout_version.clone());
         registry.register("cluster_version", "Version of the message and file formats", self.cluster_version.clone());
@@ -278,7 +238,7 @@ impl Metrics {
 
     /// Records how late a timer fired on `thread`.
     pub fn observe_lag(&self, thread: &'static str, late: Duration) {
-        self.lag.get_or_create(&[("thread", thread)]).observe(late.as_secs_f64());
+        self.histograms.lag.get_or_create(&[("thread", thread)]).observe(late.as_secs_f64());
     }
 
     /// Sets a shard's numbers of requests in flight and queued.
@@ -290,7 +250,7 @@ impl Metrics {
 
     /// Records one group commit.
     pub fn flushed(&self, records: usize, took: Duration) {
-        self.flushes.observe(took.as_secs_f64());
+        self.histograms.flushes.observe(took.as_secs_f64());
         self.flush_latency.observe((), took);
         self.flushed_records.inc_by(records as u64);
     }
@@ -419,10 +379,12 @@ impl Metrics {
     /// Returns all metrics as text, after updating the gauges from `status`.
     pub fn render(&self, status: &ClusterStatus) -> String {
         self.observe(status);
+        let mut registry = Registry::with_prefix("dunlin");
+        self.register(&mut registry);
         let mut text = String::new();
         // Writing to a String cannot fail. If an encoder does fail, return nothing rather than truncated output.
-        let process = encode_registry(&mut text, &self.process.registry);
-        if process.and_then(|()| encode(&mut text, &self.registry)).is_err() {
+        let process = encode_registry(&mut text, &self.process.registry());
+        if process.and_then(|()| encode(&mut text, &registry)).is_err() {
             text.clear();
         }
         text
@@ -449,9 +411,10 @@ impl Metrics {
     }
 }
 
-impl Default for Metrics {
+impl Default for Histograms {
     fn default() -> Self {
-        Self::new()
+        let histogram: fn() -> Histogram = || Histogram::new(LATENCY_BUCKETS);
+        Self { lag: Family::new_with_constructor(histogram), flushes: histogram() }
     }
 }
 

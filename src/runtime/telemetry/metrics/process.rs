@@ -8,30 +8,26 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use std::sync::atomic::AtomicU64;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct ProcessMetrics {
-    /// A separate registry, because these names do not have the `dunlin` prefix.
-    pub(super) registry: Registry,
     cpu_seconds: Counter<f64, AtomicU64>,
     resident_bytes: Gauge,
     open_files: Gauge,
 }
 
 impl ProcessMetrics {
-    pub(super) fn new() -> Self {
+    /// Returns a separate registry, because these names do not have the `dunlin` prefix.
+    pub(super) fn registry(&self) -> Registry {
         let mut registry = Registry::default();
-        let cpu_seconds = Counter::default();
-        let resident_bytes = Gauge::default();
-        let open_files = Gauge::default();
         registry.register("dunlin_build", "Build information", Info::new([("version", env!("CARGO_PKG_VERSION"))]));
-        registry.register("process_cpu_seconds", "User and system CPU time", cpu_seconds.clone());
+        registry.register("process_cpu_seconds", "User and system CPU time", self.cpu_seconds.clone());
         registry.register(
             "process_resident_memory_bytes",
             "Resident memory, excluding the page cache",
-            resident_bytes.clone(),
+            self.resident_bytes.clone(),
         );
-        registry.register("process_open_fds", "Open file descriptors", open_files.clone());
-        Self { registry, cpu_seconds, resident_bytes, open_files }
+        registry.register("process_open_fds", "Open file descriptors", self.open_files.clone());
+        registry
     }
 
     /// Updates the metrics. Values that the operating system does not provide stay at 0.
