@@ -2,11 +2,12 @@
 //!
 //! A peer cannot repeat such a request elsewhere. If the shutdown cut it off, its client would get an unknown outcome.
 
+use crate::fairness::lock;
 use dunlin_core::replication::{Message, StrongMessage, StrongRequest};
 use dunlin_model::base::NodeId;
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -29,7 +30,7 @@ impl PeerRequests {
     pub async fn finished(&self) {
         loop {
             self.remove_expired();
-            if self.lock().is_empty() {
+            if lock(&self.0).is_empty() {
                 return;
             }
             sleep(POLL_INTERVAL).await;
@@ -51,7 +52,7 @@ impl PeerRequests {
             )) => (RequestId::Strong(from, *id), *timeout_ms),
             _ => return,
         };
-        self.lock().insert(id, Instant::now() + Duration::from_millis(timeout_ms.min(MAX_TIMEOUT_MS)));
+        lock(&self.0).insert(id, Instant::now() + Duration::from_millis(timeout_ms.min(MAX_TIMEOUT_MS)));
     }
 
     /// Must be called for each message that the core sends to peers.
@@ -61,17 +62,13 @@ impl PeerRequests {
             ([peer], Message::Strong(StrongMessage::Response(id, _))) => RequestId::Strong(*peer, *id),
             _ => return,
         };
-        self.lock().remove(&id);
+        lock(&self.0).remove(&id);
     }
 
     /// Forgets the requests whose senders have stopped waiting.
     pub(crate) fn remove_expired(&self) {
         let now = Instant::now();
-        self.lock().retain(|_, deadline| *deadline > now);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<RequestId, Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0).retain(|_, deadline| *deadline > now);
     }
 }
 

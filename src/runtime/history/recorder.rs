@@ -7,6 +7,7 @@ use super::samples::{self, INTERVAL_MS, Samples};
 use crate::cluster::clock::ClusterClock;
 use crate::cluster::reports::ReportExchange;
 use crate::cluster::snapshot::ClusterSnapshot;
+use crate::fairness::lock;
 use crate::handle::CoreHandle;
 use crate::shard::builder::Drivers;
 use crate::telemetry::callers::CallerWindow;
@@ -21,7 +22,7 @@ use dunlin_core::replication::{Message, ReportMessage};
 use dunlin_model::base::{NodeId, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -92,10 +93,6 @@ struct Recorder {
     layouts: Arc<LiveLayouts>,
     links: BTreeMap<NodeId, u64>,
     corrupt_records: u64,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl ClusterHistory {

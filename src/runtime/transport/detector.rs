@@ -10,6 +10,7 @@ use super::{
     Acceptor, Close, Counters, DialError, DualStackEndpoint, EndpointKeys, Purpose, TransportCounters, TransportError,
     configs, dial_any, dial_at, limits, open, peer_of, resolve,
 };
+use crate::fairness::lock;
 use bytes::Bytes;
 use dunlin_core::control::ControlInput;
 use dunlin_core::membership::{DetectorInput, MAX_DATAGRAM_BYTES, MAX_FULL_SYNC_BYTES};
@@ -20,7 +21,7 @@ use dunlin_model::base::{ClusterId, NodeId};
 use quinn::{ClientConfig, Connection};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
@@ -509,10 +510,6 @@ fn shuffled(mut found: Vec<SocketAddr>) -> Vec<SocketAddr> {
 async fn read_full_sync(mut stream: quinn::RecvStream) -> Option<Bytes> {
     let whole = timeout(FULL_SYNC_TIMEOUT, stream.read_to_end(MAX_FULL_SYNC_BYTES)).await.ok()?;
     whole.ok().map(Bytes::from)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

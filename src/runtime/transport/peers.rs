@@ -16,6 +16,7 @@ use super::reader::StreamReader;
 use super::received::Received;
 use super::shard_endpoints::ShardEndpoints;
 use super::versions::Versions;
+use crate::fairness::lock;
 use dunlin_core::node::Sharding;
 use dunlin_core::replication::{Message, ReadReply};
 use dunlin_host::tls::admission::PeerAdmission;
@@ -26,7 +27,7 @@ use dunlin_model::causal::bytes_of_all;
 use quinn::ClientConfig;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
@@ -366,8 +367,4 @@ fn start_accepting(endpoint: &DualStackEndpoint, acceptor: &Arc<Acceptor>, reade
     let reader = Arc::clone(reader);
     let serve = move |peer, connection| Arc::clone(&reader).serve(peer, connection);
     tokio::spawn(Arc::clone(acceptor).run(endpoint.listening().clone(), serve)).abort_handle()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,10 +1,11 @@
 //! The send queue of one stream.
 
 use super::quic::limits::QUEUED_FRAME_BYTES;
+use crate::fairness::lock;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
 /// Consecutive frames that are queued or dropped together.
@@ -51,7 +52,7 @@ impl Queue {
 
     /// Queues frames if they fit, or if all queues that share the limit are empty.
     pub(crate) fn push(&self, new: Frames) -> Pushed {
-        let mut frames = self.lock();
+        let mut frames = lock(&self.frames);
         if !self.has_space(cost(&new)) {
             return Pushed::Dropped;
         }
@@ -69,8 +70,8 @@ impl Queue {
 
     /// Moves all frames to the end of a queue that shares the limit.
     pub(crate) fn move_to(&self, other: &Queue) {
-        let frames = std::mem::take(&mut *self.lock());
-        other.lock().extend(frames);
+        let frames = std::mem::take(&mut *lock(&self.frames));
+        lock(&other.frames).extend(frames);
         other.ready.notify_one();
     }
 
@@ -87,13 +88,13 @@ impl Queue {
 
     /// Drops all frames and returns how many there were.
     pub(crate) fn clear(&self) -> u64 {
-        let frames = std::mem::take(&mut *self.lock());
+        let frames = std::mem::take(&mut *lock(&self.frames));
         self.bytes.fetch_sub(frames.iter().map(cost).sum(), Ordering::Relaxed);
         frames.iter().map(|part| u64::from(part.count)).sum()
     }
 
     fn take_now(&self, max_bytes: usize) -> Vec<Frames> {
-        let mut frames = self.lock();
+        let mut frames = lock(&self.frames);
         if frames.is_empty() {
             return Vec::new();
         }
@@ -109,10 +110,6 @@ impl Queue {
         let taken: Vec<Frames> = frames.drain(..count).collect();
         self.bytes.fetch_sub(taken.iter().map(cost).sum(), Ordering::Relaxed);
         taken
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Frames>> {
-        self.frames.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,11 +2,12 @@
 //! take a shared lock on every update.
 
 use super::LATENCY_BUCKETS;
+use crate::fairness::lock;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use thread_local::ThreadLocal;
 
@@ -43,7 +44,7 @@ pub(super) struct Latencies {
 
 impl<L: Ord + Send, M: Measure> ThreadFamily<L, M> {
     fn change(&self, labels: L, change: impl FnOnce(&mut M)) {
-        let mut entries = self.0.get_or(|| ThreadSlot(Mutex::default())).lock();
+        let mut entries = lock(&self.0.get_or(|| ThreadSlot(Mutex::default())).0);
         let position = entries.iter().position(|(known, _)| *known == labels).unwrap_or(entries.len());
         if position == entries.len() {
             entries.push((labels, M::default()));
@@ -64,7 +65,7 @@ impl<L: Ord + Send, M: Measure> ThreadFamily<L, M> {
     {
         let mut sums = BTreeMap::<L, M>::new();
         for part in self.0.iter() {
-            for (labels, measure) in part.lock().iter() {
+            for (labels, measure) in lock(&part.0).iter() {
                 sums.entry(labels.clone()).or_default().add(measure);
             }
         }
@@ -109,13 +110,7 @@ impl<L: Ord + Clone + Send + EncodeLabelSet, M: Measure> EncodeMetric for Thread
     }
 
     fn is_empty(&self) -> bool {
-        self.0.iter().all(|part| part.lock().is_empty())
-    }
-}
-
-impl<L, M> ThreadSlot<L, M> {
-    fn lock(&self) -> MutexGuard<'_, Vec<(L, M)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.iter().all(|part| lock(&part.0).is_empty())
     }
 }
 

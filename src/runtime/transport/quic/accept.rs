@@ -11,6 +11,7 @@ use super::limits::{
 use super::refusal::record_refusal;
 use super::slots::Slots;
 use super::steering::shard_of;
+use crate::fairness::lock;
 use dunlin_core::membership::MAX_MEMBERS;
 use dunlin_host::tls::admission::PeerAdmission;
 use dunlin_host::tls::inspect::identity_of;
@@ -21,7 +22,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -186,7 +187,7 @@ impl Acceptor {
             Close::Duplicate.close(&connection);
             return None;
         }
-        let mut newest = self.lock();
+        let mut newest = lock(&self.newest);
         if newest.len() >= MAX_MEMBERS && !newest.contains_key(&peer) {
             Close::Refused.close(&connection);
             return None;
@@ -201,7 +202,7 @@ impl Acceptor {
 
     /// Admits a shard connection if the peer has a shared connection, which has passed the check for duplicates.
     fn admit_shard(&self, peer: NodeId, shard: u8, connection: Connection) -> Option<Admitted> {
-        let mut newest = self.lock();
+        let mut newest = lock(&self.newest);
         let Some(connections) = newest.get_mut(&peer) else {
             Close::Refused.close(&connection);
             return None;
@@ -215,7 +216,7 @@ impl Acceptor {
     /// Returns whether a process at another address has the identity `peer` and still responds. Only data connections
     /// have the keep-alives that show this.
     async fn is_connected_elsewhere(&self, peer: NodeId, new: &Connection) -> bool {
-        let older = self.lock().get(&peer).map(|older| older.shared.clone());
+        let older = lock(&self.newest).get(&peer).map(|older| older.shared.clone());
         let Some(older) = older.filter(|older| older.remote_address() != new.remote_address()) else { return false };
         if self.purpose != Purpose::Data {
             return false;
@@ -237,17 +238,13 @@ impl Acceptor {
     }
 
     fn forget(&self, peer: NodeId, connection: &Connection) {
-        let mut newest = self.lock();
+        let mut newest = lock(&self.newest);
         let Some(connections) = newest.get_mut(&peer) else { return };
         if connections.shared.stable_id() != connection.stable_id() {
             connections.shards.retain(|_, other| other.stable_id() != connection.stable_id());
         } else if let Some(connections) = newest.remove(&peer) {
             connections.close(Close::Idle);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, PeerConnections>> {
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
