@@ -4,13 +4,14 @@ mod shards;
 
 use crate::support::process::runtime;
 use bytes::Bytes;
+use dunlin_core::membership::DetectorInput;
 use dunlin_core::replication::{AntiEntropyMessage, ClockEntry, Message, ReplicateRequest, RequestId, WriteId};
 use dunlin_host::tls::certificates::{Authority, IssuedCertificate, TlsFiles, cluster_name, node_name};
 use dunlin_model::base::{
     ClusterId, ClusterVersion, HybridTime, Key, NodeId, NodeVersions, VersionError, VersionRange,
 };
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, Version, WriteMode};
-use dunlin_runtime::transport::detector::{DetectorEndpoint, DetectorPacket};
+use dunlin_runtime::transport::detector::{DetectorEndpoint, Payload};
 use dunlin_runtime::transport::limits::{IDLE_TIMEOUT, KEEP_ALIVE, max_frame_bytes};
 use dunlin_runtime::transport::{
     Preamble, Received, StreamKind, Transport, TransportConfig, TransportCounters, TransportError,
@@ -556,19 +557,19 @@ async fn detectors_exchange_maximum_size_datagrams_and_full_syncs() {
     let (mut a, mut b) = (detector(&cluster, A), detector(&cluster, B));
     let (at_a, at_b) = (a.local_address().unwrap().to_string(), b.local_address().unwrap().to_string());
     let datagram = Bytes::from(vec![3; 1100]);
-    a.send(at_b.clone(), datagram.clone());
+    a.send(at_b.clone(), Payload::Datagram(datagram.clone()));
     assert_eq!(
         within(b.recv()).await,
-        Some(DetectorPacket::Datagram { sender: A, from: at_a.clone(), bytes: datagram.clone() })
+        Some(DetectorInput::Datagram { sender: A, from: at_a.clone(), bytes: datagram.clone() })
     );
-    b.send(at_a.clone(), datagram.clone());
+    b.send(at_a.clone(), Payload::Datagram(datagram.clone()));
     assert_eq!(
         within(a.recv()).await,
-        Some(DetectorPacket::Datagram { sender: B, from: at_b.clone(), bytes: datagram })
+        Some(DetectorInput::Datagram { sender: B, from: at_b.clone(), bytes: datagram })
     );
     let whole = Bytes::from(vec![4; dunlin_core::membership::MAX_FULL_SYNC_BYTES]);
-    a.send_full_sync(at_b, whole.clone());
-    assert_eq!(within(b.recv()).await, Some(DetectorPacket::FullSync { sender: A, from: at_a, bytes: whole }));
+    a.send(at_b, Payload::FullSync(whole.clone()));
+    assert_eq!(within(b.recv()).await, Some(DetectorInput::FullSync { sender: A, from: at_a, bytes: whole }));
 }
 
 #[tokio::test]
@@ -576,15 +577,15 @@ async fn detector_drops_oversized_datagrams_and_keeps_the_newest_while_dialing()
     let cluster = TestCluster::new();
     let (a, mut b) = (detector(&cluster, A), detector(&cluster, B));
     let at_b = b.local_address().unwrap().to_string();
-    a.send(at_b.clone(), Bytes::from(vec![0; 1101]));
+    a.send(at_b.clone(), Payload::Datagram(Bytes::from(vec![0; 1101])));
     assert_eq!(a.counters().dropped_too_long, 1);
     for number in 0..20u8 {
-        a.send(at_b.clone(), Bytes::from(vec![number]));
+        a.send(at_b.clone(), Payload::Datagram(Bytes::from(vec![number])));
     }
     assert_eq!(a.counters().dropped_full, 4);
     for number in 4..20u8 {
         let heard = within(b.recv()).await;
-        assert!(matches!(heard, Some(DetectorPacket::Datagram { bytes, .. }) if bytes[..] == [number]));
+        assert!(matches!(heard, Some(DetectorInput::Datagram { bytes, .. }) if bytes[..] == [number]));
     }
 }
 
@@ -592,7 +593,7 @@ async fn detector_drops_oversized_datagrams_and_keeps_the_newest_while_dialing()
 async fn detector_refuses_other_authorities_and_drops_undeliverable_packets() {
     let cluster = TestCluster::new();
     let (a, outsider) = (detector(&cluster, A), detector(&TestCluster::new(), B));
-    outsider.send(a.local_address().unwrap().to_string(), Bytes::from_static(b"hello"));
+    outsider.send(a.local_address().unwrap().to_string(), Payload::Datagram(Bytes::from_static(b"hello")));
     within(async {
         while outsider.counters().dropped_unreachable == 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;

@@ -12,7 +12,6 @@ use super::{
 };
 use crate::fairness::lock;
 use bytes::Bytes;
-use dunlin_core::control::ControlInput;
 use dunlin_core::membership::{DetectorInput, MAX_DATAGRAM_BYTES, MAX_FULL_SYNC_BYTES};
 use dunlin_host::process::log_throttle::LogThrottle;
 use dunlin_host::tls::admission::PeerAdmission;
@@ -51,7 +50,7 @@ const FULL_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 /// The failure detector's endpoint. Sending is best effort and never blocks.
 pub struct DetectorEndpoint {
     network: Arc<Network>,
-    packets: mpsc::Receiver<DetectorPacket>,
+    packets: mpsc::Receiver<DetectorInput>,
     accepting: AbortHandle,
 }
 
@@ -70,41 +69,12 @@ impl DetectorCertificates {
     }
 }
 
-/// A packet from another node of the cluster. Responses can be sent to `from`, because they use the connection on which
-/// the packet arrived.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DetectorPacket {
-    /// A packet received as a QUIC datagram.
-    Datagram {
-        /// The sender, as authenticated by its certificate.
-        sender: NodeId,
-        /// The sender's `host:port`.
-        from: String,
-        /// The unvalidated payload, at most [`MAX_DATAGRAM_BYTES`].
-        bytes: Bytes,
-    },
-    /// A full membership state received on its own stream.
-    FullSync {
-        /// The sender, as authenticated by its certificate.
-        sender: NodeId,
-        /// The sender's `host:port`.
-        from: String,
-        /// The unvalidated payload, at most [`MAX_FULL_SYNC_BYTES`].
-        bytes: Bytes,
-    },
-}
-
-impl From<DetectorPacket> for ControlInput {
-    fn from(packet: DetectorPacket) -> Self {
-        ControlInput::Detector(match packet {
-            DetectorPacket::Datagram { sender, from, bytes } => DetectorInput::Datagram { sender, from, bytes },
-            DetectorPacket::FullSync { sender, from, bytes } => DetectorInput::FullSync { sender, from, bytes },
-        })
-    }
-}
-
-enum Payload {
+/// The bytes of one packet.
+#[derive(Debug)]
+pub enum Payload {
+    /// At most [`MAX_DATAGRAM_BYTES`], sent as a QUIC datagram.
     Datagram(Bytes),
+    /// A full membership state of at most [`MAX_FULL_SYNC_BYTES`], sent on its own stream.
     FullSync(Bytes),
 }
 
@@ -119,7 +89,7 @@ struct Network {
     counters: Arc<Counters>,
     contacts: Mutex<Contacts>,
     /// Weak, so that the receive channel closes when the accept and listen tasks end.
-    packets: mpsc::WeakSender<DetectorPacket>,
+    packets: mpsc::WeakSender<DetectorInput>,
 }
 
 /// The recently contacted addresses.
@@ -182,8 +152,10 @@ impl DetectorEndpoint {
         Ok(Self { network, packets, accepting })
     }
 
-    /// Waits for the next packet. Returns `None` once the endpoint is closed. Cancel-safe.
-    pub async fn recv(&mut self) -> Option<DetectorPacket> {
+    /// Waits for the next datagram or full sync. Returns `None` once the endpoint is closed. Cancel-safe.
+    ///
+    /// Responses can be sent to its `from`, because they use the connection on which the packet arrived.
+    pub async fn recv(&mut self) -> Option<DetectorInput> {
         self.packets.recv().await
     }
 
@@ -197,14 +169,9 @@ impl DetectorEndpoint {
         DetectorCertificates(Arc::clone(&self.network))
     }
 
-    /// Sends a datagram of at most [`MAX_DATAGRAM_BYTES`] to `host:port`, dialing first if necessary.
-    pub fn send(&self, address: String, bytes: Bytes) {
-        self.network.send(address, Payload::Datagram(bytes));
-    }
-
-    /// Sends a message of at most [`MAX_FULL_SYNC_BYTES`] to `host:port` on its own stream.
-    pub fn send_full_sync(&self, address: String, bytes: Bytes) {
-        self.network.send(address, Payload::FullSync(bytes));
+    /// Sends a packet to `host:port`, dialing first if necessary.
+    pub fn send(&self, address: String, payload: Payload) {
+        self.network.send(address, payload);
     }
 
     /// Returns a snapshot of the endpoint's counters.
@@ -432,7 +399,7 @@ impl Network {
     }
 
     /// Forwards a peer's packets to the receive queue until the connection closes.
-    async fn listen(self: Arc<Self>, sender: NodeId, connection: Connection, packets: mpsc::Sender<DetectorPacket>) {
+    async fn listen(self: Arc<Self>, sender: NodeId, connection: Connection, packets: mpsc::Sender<DetectorInput>) {
         let mut syncs = JoinSet::new();
         loop {
             let payload = tokio::select! {
@@ -460,8 +427,8 @@ impl Network {
             let from = canonical(connection.remote_address());
             self.prefer_connection(&connection, &from);
             let passed = packets.try_send(match payload {
-                Payload::Datagram(bytes) => DetectorPacket::Datagram { sender, from, bytes },
-                Payload::FullSync(bytes) => DetectorPacket::FullSync { sender, from, bytes },
+                Payload::Datagram(bytes) => DetectorInput::Datagram { sender, from, bytes },
+                Payload::FullSync(bytes) => DetectorInput::FullSync { sender, from, bytes },
             });
             match passed {
                 Ok(()) => self.counters.received.add(1),
@@ -544,8 +511,8 @@ mod tests {
         let [one, mut other] = [1, 2].map(|node| endpoint(&authority, node));
         let name = format!("localhost:{}", other.local_address().unwrap().port());
         for _ in 0..2 {
-            one.send(name.clone(), Bytes::from_static(b"hello"));
-            assert!(matches!(other.recv().await, Some(DetectorPacket::Datagram { sender: NodeId(1), .. })));
+            one.send(name.clone(), Payload::Datagram(Bytes::from_static(b"hello")));
+            assert!(matches!(other.recv().await, Some(DetectorInput::Datagram { sender: NodeId(1), .. })));
             let mut contacts = lock(&one.network.contacts);
             let looked_up = &mut contacts.by_address.get_mut(&name).unwrap().looked_up;
             *looked_up = looked_up.unwrap().checked_sub(DNS_TTL);

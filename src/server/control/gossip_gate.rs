@@ -1,7 +1,7 @@
 //! Holds back the gossip of a starting node until a peer has accepted it.
 
-use bytes::Bytes;
-use dunlin_runtime::transport::detector::{DetectorEndpoint, DetectorPacket};
+use dunlin_core::membership::DetectorInput;
+use dunlin_runtime::transport::detector::{DetectorEndpoint, Payload};
 use std::time::{Duration, Instant};
 
 /// Maximum number of packets that are held. Further packets are dropped, and the detector repeats them.
@@ -14,14 +14,8 @@ const MAX_BUFFERED_PACKETS: usize = 256;
 pub(super) struct GossipGate {
     endpoint: DetectorEndpoint,
     created: Instant,
-    /// The packets to send on opening, or `None` once the gate is open.
-    buffered: Option<Vec<Packet>>,
-}
-
-/// A payload and its destination.
-enum Packet {
-    Datagram(String, Bytes),
-    FullSync(String, Bytes),
+    /// The packets to send on opening, with their destinations, or `None` once the gate is open.
+    buffered: Option<Vec<(String, Payload)>>,
 }
 
 impl GossipGate {
@@ -38,33 +32,21 @@ impl GossipGate {
     }
 
     pub(super) fn open(&mut self) {
-        for packet in self.buffered.take().into_iter().flatten() {
-            self.pass(packet);
+        for (address, payload) in self.buffered.take().into_iter().flatten() {
+            self.endpoint.send(address, payload);
         }
     }
 
     /// Waits for the next packet. Never completes while the gate is closed. Cancel-safe.
-    pub(super) async fn recv(&mut self) -> Option<DetectorPacket> {
+    pub(super) async fn recv(&mut self) -> Option<DetectorInput> {
         if self.is_closed() { std::future::pending().await } else { self.endpoint.recv().await }
     }
 
-    pub(super) fn send(&mut self, address: String, bytes: Bytes) {
-        self.pass(Packet::Datagram(address, bytes));
-    }
-
-    pub(super) fn send_full_sync(&mut self, address: String, bytes: Bytes) {
-        self.pass(Packet::FullSync(address, bytes));
-    }
-
-    fn pass(&mut self, packet: Packet) {
-        match (&mut self.buffered, packet) {
-            (Some(buffered), packet) => {
-                if buffered.len() < MAX_BUFFERED_PACKETS {
-                    buffered.push(packet);
-                }
-            }
-            (None, Packet::Datagram(address, bytes)) => self.endpoint.send(address, bytes),
-            (None, Packet::FullSync(address, bytes)) => self.endpoint.send_full_sync(address, bytes),
+    pub(super) fn send(&mut self, address: String, payload: Payload) {
+        match &mut self.buffered {
+            Some(buffered) if buffered.len() < MAX_BUFFERED_PACKETS => buffered.push((address, payload)),
+            Some(_) => {}
+            None => self.endpoint.send(address, payload),
         }
     }
 }

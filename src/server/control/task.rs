@@ -29,7 +29,7 @@ use dunlin_runtime::cluster::node_settings::NodeSettings;
 use dunlin_runtime::cluster::settings::{ClusterSettings, SettingConflict};
 use dunlin_runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle, update_trackers};
 use dunlin_runtime::telemetry::metrics::Metrics;
-use dunlin_runtime::transport::detector::DetectorEndpoint;
+use dunlin_runtime::transport::detector::{DetectorEndpoint, Payload};
 use dunlin_runtime::transport::{Duplicate, Transport};
 use dunlin_service::auth::Authenticator;
 use std::collections::BTreeMap;
@@ -161,7 +161,7 @@ impl ControlTask {
             let next = tokio::select! {
                 _ = self.context.lifecycle.wait_for(|lifecycle| *lifecycle >= Lifecycle::Leaving) => break,
                 packet = self.endpoint.recv() => match packet {
-                    Some(packet) => Next::Input(packet.into()),
+                    Some(packet) => Next::Input(ControlInput::Detector(packet)),
                     None => break,
                 },
                 changed = self.context.links.changed() => match changed {
@@ -368,7 +368,7 @@ impl ControlTask {
     async fn announce_leave(&mut self, effects: &mut Vec<ControlEffect>) {
         let gossip = async {
             while let Some(packet) = self.endpoint.recv().await {
-                self.handle(packet.into(), effects);
+                self.handle(ControlInput::Detector(packet), effects);
             }
         };
         // Peers that miss the announcement will detect the departure by probing.
@@ -436,8 +436,8 @@ impl ControlTask {
         let mut needs_publish = false;
         for effect in effects.drain(..) {
             match effect {
-                ControlEffect::SendDatagram { to, bytes } => self.endpoint.send(to, bytes),
-                ControlEffect::SendFullSync { to, bytes } => self.endpoint.send_full_sync(to, bytes),
+                ControlEffect::SendDatagram { to, bytes } => self.endpoint.send(to, Payload::Datagram(bytes)),
+                ControlEffect::SendFullSync { to, bytes } => self.endpoint.send(to, Payload::FullSync(bytes)),
                 ControlEffect::IdentityRejected(error) => {
                     tracing::error!(%error, "cannot gossip this node's identity")
                 }
