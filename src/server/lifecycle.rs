@@ -492,7 +492,7 @@ fn bind_transport(
         versions: NodeVersions::at(identity.layout.cluster_version),
         max_frame_bytes: max_frame_bytes(MAX_INLINE_VALUE_BYTES),
     };
-    let bound = Transport::bind_sharded(config, sharding);
+    let bound = Transport::bind(config, sharding);
     let bound = bound.map_err(|error| error.of_listener("peer_address"))?;
     // Use the layout's addresses until gossip arrives. Otherwise responses to a peer's first requests would be dropped.
     for node in &identity.layout.nodes {

@@ -5,6 +5,7 @@ mod shards;
 use crate::support::process::runtime;
 use bytes::Bytes;
 use dunlin_core::membership::DetectorInput;
+use dunlin_core::node::Sharding;
 use dunlin_core::replication::{AntiEntropyMessage, ClockEntry, Message, ReplicateRequest, RequestId, WriteId};
 use dunlin_host::tls::certificates::{Authority, IssuedCertificate, TlsFiles, cluster_name, node_name};
 use dunlin_model::base::{
@@ -147,7 +148,8 @@ fn config(tls: TlsFiles, node: NodeId, cluster: ClusterId, address: SocketAddr) 
 }
 
 fn started(config: TransportConfig) -> Result<Running, TransportError> {
-    Transport::bind(config).map(|(transport, received)| Running { transport, received })
+    let (transport, mut received) = Transport::bind(config, Sharding::one())?;
+    Ok(Running { transport, received: received.remove(0) })
 }
 
 /// Starts a transport, retrying until the previous one has released the port.
@@ -407,7 +409,8 @@ async fn restarted_peer_is_reconnected() {
     a.add_peer(B, &b);
     a.transport.send(&[B], &small(1));
     assert_eq!(b.numbers(A, 1).await, [1]);
-    b.transport.close().await;
+    b.transport.shutdown().await;
+    drop(b.transport);
     let mut b = restarted(|| TransportConfig { boot_id: 99, ..cluster.config(B, address) }).await;
     a.connected_to_boot_id(B, 99).await;
     a.transport.send(&[B], &small(2));

@@ -691,7 +691,7 @@ mod tests {
             boot_id: 1,
             max_frame_bytes: 1 << 20,
         };
-        Transport::bind_sharded(config, sharding).unwrap()
+        Transport::bind(config, sharding).unwrap()
     }
 
     fn drivers(

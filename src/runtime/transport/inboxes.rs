@@ -17,20 +17,10 @@ pub(crate) struct Inboxes {
 pub(crate) struct Closed;
 
 impl Inboxes {
-    /// Creates a single queue that holds up to `batches` batches.
-    pub(crate) fn one(batches: usize) -> (Inboxes, mpsc::Receiver<Received>) {
-        let (queue, received) = mpsc::channel(batches);
-        (Inboxes { sharding: Sharding::one(), queues: vec![queue] }, received)
-    }
-
     /// Creates one queue per shard, each holding up to `batches` batches.
     pub(crate) fn new(sharding: Sharding, batches: usize) -> (Inboxes, Vec<mpsc::Receiver<Received>>) {
         let (queues, received) = (0..sharding.shards()).map(|_| mpsc::channel(batches)).unzip();
         (Inboxes { sharding, queues }, received)
-    }
-
-    pub(crate) fn shards(&self) -> usize {
-        self.queues.len()
     }
 
     /// Delivers one peer's messages to their shards, preserving their order. The receive `budget` is released

@@ -89,28 +89,18 @@ impl Transport {
     /// Binds the socket and starts accepting connections. Must be called within the tokio runtime that will run the
     /// transport.
     ///
-    /// Messages arrive on the returned receiver. If it is not read, flow control blocks the peers, and they drop
-    /// messages once their send queues are full.
-    pub fn bind(config: TransportConfig) -> Result<(Self, mpsc::Receiver<Received>), TransportError> {
-        let (inboxes, received) = Inboxes::one(RECEIVED_BATCHES);
-        Ok((Self::bind_with(config, inboxes)?, received))
-    }
-
-    /// Like [`Self::bind`], but returns one receiver per shard. Each shard must start a [`super::ShardSender`].
-    pub fn bind_sharded(
+    /// Messages arrive on the returned receivers, one per shard. If one is not read, flow control blocks the peers, and
+    /// they drop messages once their send queues are full. Each of several shards must start a [`super::ShardSender`].
+    pub fn bind(
         config: TransportConfig,
         sharding: Sharding,
     ) -> Result<(Self, Vec<mpsc::Receiver<Received>>), TransportError> {
         let (inboxes, received) = Inboxes::new(sharding, RECEIVED_BATCHES);
-        Ok((Self::bind_with(config, inboxes)?, received))
-    }
-
-    fn bind_with(config: TransportConfig, inboxes: Inboxes) -> Result<Self, TransportError> {
         let TransportConfig { node, cluster, tls, boot_id, max_frame_bytes, .. } = config;
         tls.check(node, cluster)?;
         let keys = EndpointKeys { reset_key: config.reset_key, connection_key: config.connection_key };
         let opened = open(config.address, &tls, &keys, Purpose::Data)?;
-        let shard_endpoints = ShardEndpoints::bind(&opened.socket, inboxes.shards(), &tls)?;
+        let shard_endpoints = ShardEndpoints::bind(&opened.socket, sharding.shards(), &tls)?;
         let counters = Arc::new(Counters::default());
         let peers = Peers::default();
         let names = PeerNames::default();
@@ -149,7 +139,7 @@ impl Transport {
             duplicate: watch::Sender::new(None),
             accepting,
         };
-        Ok(transport)
+        Ok((transport, received))
     }
 
     /// Sets the handler for join connections. Only the first call has an effect.
@@ -294,11 +284,7 @@ impl Transport {
     }
 
     /// Closes all connections and waits briefly for the peers to be notified. Queued messages are dropped.
-    pub async fn close(self) {
-        self.shutdown().await;
-    }
-
-    /// Like [`Self::close`], for a shared transport. Nothing is sent or received afterwards.
+    /// Nothing is sent or received afterwards.
     pub async fn shutdown(&self) {
         self.stop();
         let shard_endpoints = lock(&self.shard_endpoints).started();

@@ -22,8 +22,7 @@ struct Sharded {
 
 impl Sharded {
     fn start(config: TransportConfig, shards: usize) -> Self {
-        let (transport, received) =
-            Transport::bind_sharded(config, Sharding::new(Partitioning::default(), shards)).unwrap();
+        let (transport, received) = Transport::bind(config, Sharding::new(Partitioning::default(), shards)).unwrap();
         let transport = Arc::new(transport);
         let mut senders: Vec<_> = (0..shards).map(|shard| ShardSender::new(Arc::clone(&transport), shard)).collect();
         for sender in &mut senders {
@@ -151,6 +150,6 @@ async fn port_of_a_sharded_node_cannot_be_bound_again() {
     let a = Sharded::start(cluster.config(A, loopback()), SHARDS);
     for shards in [1, SHARDS] {
         let config = cluster.config(B, a.transport.local_address().unwrap());
-        assert!(Transport::bind_sharded(config, Sharding::new(Partitioning::default(), shards)).is_err());
+        assert!(Transport::bind(config, Sharding::new(Partitioning::default(), shards)).is_err());
     }
 }
