@@ -25,17 +25,17 @@ pub struct Preamble {
     pub versions: NodeVersions,
 }
 
-/// The purpose of a stream.
+/// The purpose of a stream. Its discriminant is the code in the preamble.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StreamKind {
     /// Latency-sensitive messages from the dialing side.
-    Foreground,
+    Foreground = 1,
     /// Latency-sensitive messages from the dialing side that would delay those of [`Self::Foreground`].
-    Large,
+    Large = 4,
     /// Chunks and background messages from the dialing side.
-    Bulk,
+    Bulk = 2,
     /// A stream without frames from the accepting side, which confirms that the dialing side was authenticated.
-    Hello,
+    Hello = 3,
 }
 
 /// An error in encoding or decoding a stream. A peer that sends invalid data is disconnected.
@@ -84,7 +84,7 @@ impl Preamble {
         let (magic, rest) = head.split_at_mut(4);
         magic.copy_from_slice(&MAGIC);
         let NodeVersions { supported, current } = self.versions;
-        rest.copy_from_slice(&[supported.oldest.0, supported.newest.0, self.kind.code(), current.0]);
+        rest.copy_from_slice(&[supported.oldest.0, supported.newest.0, self.kind as u8, current.0]);
         boot_id.copy_from_slice(&self.boot_id.to_le_bytes());
         bytes
     }
@@ -107,19 +107,10 @@ impl Preamble {
 }
 
 impl StreamKind {
-    fn code(self) -> u8 {
-        match self {
-            StreamKind::Foreground => 1,
-            StreamKind::Bulk => 2,
-            StreamKind::Hello => 3,
-            StreamKind::Large => 4,
-        }
-    }
-
     fn from_code(code: u8) -> Option<Self> {
         [StreamKind::Foreground, StreamKind::Large, StreamKind::Bulk, StreamKind::Hello]
             .into_iter()
-            .find(|kind| kind.code() == code)
+            .find(|kind| *kind as u8 == code)
     }
 }
 

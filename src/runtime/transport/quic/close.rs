@@ -2,49 +2,37 @@
 
 use quinn::{Connection, ConnectionError, VarInt};
 
-/// An application close reason.
+/// An application close reason. Its discriminant is the QUIC error code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Close {
     /// The node is shutting down.
-    Stopping,
+    Stopping = 0,
     /// The certificate does not belong to another node of this cluster, or a connection limit was reached.
-    Refused,
+    Refused = 1,
     /// The peer sent malformed data.
-    Malformed,
+    Malformed = 2,
     /// A newer connection from the same peer replaced this one.
-    Replaced,
+    Replaced = 3,
     /// The dialing side is reconnecting, because the peer moved or restarted.
-    Redialling,
+    Redialling = 4,
     /// The connection is no longer in use.
-    Idle,
+    Idle = 5,
     /// The peer was removed from the cluster.
-    Revoked,
+    Revoked = 6,
     /// The peer's key is unknown, and its certificate is from a CA that has been replaced.
-    ReplacedAuthority,
+    ReplacedAuthority = 9,
     /// Another process with the peer's identity is connected.
-    Duplicate,
+    Duplicate = 7,
     /// The dialing side has the identity of the accepting side.
-    OwnIdentity,
+    OwnIdentity = 8,
     /// The two nodes have no cluster version in common.
-    Incompatible,
+    Incompatible = 10,
 }
 
 impl Close {
     /// Returns the QUIC error code. Codes are part of the wire protocol and must not be reassigned.
     pub(crate) fn code(self) -> VarInt {
-        VarInt::from_u32(match self {
-            Close::Stopping => 0,
-            Close::Refused => 1,
-            Close::Malformed => 2,
-            Close::Replaced => 3,
-            Close::Redialling => 4,
-            Close::Idle => 5,
-            Close::Revoked => 6,
-            Close::Duplicate => 7,
-            Close::OwnIdentity => 8,
-            Close::ReplacedAuthority => 9,
-            Close::Incompatible => 10,
-        })
+        VarInt::from_u32(self as u32)
     }
 
     /// Returns the human-readable reason phrase.
