@@ -125,14 +125,12 @@ impl Drivers {
             start_maintenance((settings, parts.directory), &flusher, &senders, &reader, finder, load, &metrics)
                 .map_err(cannot_start)?;
         let space_monitor = SpaceMonitor::new(disk, reserve, Arc::clone(&metrics));
-        let status_builder =
-            StatusBuilder::new(&view, &settings.node.name).with_consistency(settings.cluster.consistency);
+        let status_builder = StatusBuilder::new(&view, &settings.node.name, settings.cluster.consistency);
         let supervisor = NodeSupervisor::new(status_builder, space_monitor, space_sender, threads);
         let status = supervisor.status();
 
         let (loopback, own_messages) = Loopback::new(sharding);
         let context = ShardContext {
-            started: parts.clock.started(),
             clock: parts.clock,
             transport: Arc::clone(&transport),
             control: parts.control,

@@ -20,13 +20,10 @@ use dunlin_model::base::{NodeId, Now};
 use dunlin_store::DiskSpace;
 use std::sync::Arc;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 /// Handles to the rest of the node. Each driver has its own clone.
 #[derive(Clone)]
 pub(super) struct ShardContext {
-    /// The origin of the core's monotonic time.
-    pub(super) started: Instant,
     pub(super) clock: ClusterClock,
     pub(super) transport: Arc<Transport>,
     pub(super) control: ControlHandle,

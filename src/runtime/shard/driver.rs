@@ -231,7 +231,7 @@ impl ShardDriver {
     /// Returns the next deadline of the core or the request queue.
     fn deadline(&self) -> Instant {
         let Time(micros) = self.node.deadline().min(self.clients.deadline());
-        self.context.started + Duration::from_micros(micros)
+        self.context.clock.started() + Duration::from_micros(micros)
     }
 
     /// Adds the inputs that are ready from all sources. Larger turns spread the cost of a wake-up over more requests.

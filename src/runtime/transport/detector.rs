@@ -430,9 +430,8 @@ impl Network {
                 Payload::Datagram(bytes) => DetectorInput::Datagram { sender, from, bytes },
                 Payload::FullSync(bytes) => DetectorInput::FullSync { sender, from, bytes },
             });
-            match passed {
-                Ok(()) => self.counters.received.add(1),
-                Err(_) => self.counters.dropped_unread.add(1),
+            if passed.is_ok() {
+                self.counters.received.add(1);
             }
         }
     }

@@ -56,7 +56,7 @@ pub(in crate::shard) struct StatusBuilder {
     rows: Arc<Vec<PartitionRow>>,
     rows_version: u64,
     progress: ProgressTracker,
-    /// The setting `cluster.consistency`.
+    /// The setting `cluster.consistency`. With [`Consistency::Strong`], the node is not ready until all keys are strong.
     consistency: Consistency,
     votes: VoteReadiness,
     setting_differences: Vec<SettingDifference>,
@@ -66,7 +66,7 @@ pub(in crate::shard) struct StatusBuilder {
 
 impl StatusBuilder {
     /// Creates a builder. The placement table is large, so it is cached per layout version.
-    pub(in crate::shard) fn new(view: &Arc<View>, name: &str) -> Self {
+    pub(in crate::shard) fn new(view: &Arc<View>, name: &str, consistency: Consistency) -> Self {
         let rows = rows_of(view);
         let node = NodeStatus { id: view.me, name: name.to_owned() };
         let members = Arc::new(ClusterSnapshot::initial(Arc::clone(view)));
@@ -76,17 +76,12 @@ impl StatusBuilder {
             rows,
             rows_version: view.layout().version,
             progress: ProgressTracker::default(),
-            consistency: Consistency::default(),
+            consistency,
             votes: VoteReadiness::default(),
             setting_differences: Vec::new(),
             limited_quorums: Vec::new(),
             blocked_warning: BlockedWarning::default(),
         }
-    }
-
-    /// With [`Consistency::Strong`], the node is not ready until all keys are strong.
-    pub(in crate::shard) fn with_consistency(self, consistency: Consistency) -> Self {
-        Self { consistency, ..self }
     }
 
     /// Sets the cluster snapshot to report, and returns the previous one. Logs changes of the settings that differ.
@@ -409,7 +404,7 @@ mod tests {
         let alarms = |seconds| {
             let node =
                 dunlin_core::node::NodeStatus { transfer_idle: Duration::from_secs(seconds), ..Default::default() };
-            let status = StatusBuilder::new(&view, "a").status(&view, &node, Arc::default());
+            let status = StatusBuilder::new(&view, "a", Consistency::default()).status(&view, &node, Arc::default());
             status.reasons.iter().any(|reason| reason.starts_with("bootstrapping has made no progress"))
         };
         assert_eq!([0, 59, 60].map(alarms), [false, false, true]);
@@ -424,7 +419,7 @@ mod tests {
                 policies.write(WallTime(1), node, &name, value).unwrap();
             }
             let settings = Arc::new(ClusterSettings::of(&policies));
-            let mut builder = StatusBuilder::new(&view, "a");
+            let mut builder = StatusBuilder::new(&view, "a", Consistency::default());
             builder.replace_snapshot(Arc::new(ClusterSnapshot { settings, ..ClusterSnapshot::initial(view.clone()) }));
             let status = builder.status(&view, &Default::default(), Arc::default());
             status.reasons.iter().any(|reason| reason.contains("has not published its settings"))

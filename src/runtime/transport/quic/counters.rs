@@ -14,7 +14,6 @@ pub(crate) struct Counters {
     pub(crate) dropped_unreachable: Counter,
     pub(crate) dropped_unknown: Counter,
     pub(crate) dropped_too_long: Counter,
-    pub(crate) dropped_unread: Counter,
     pub(crate) malformed: Counter,
     pub(crate) refused: Counter,
     pub(crate) failed_dials: Counter,
@@ -41,8 +40,6 @@ pub struct TransportCounters {
     pub dropped_unknown: u64,
     /// Messages dropped because they exceed the size limit.
     pub dropped_too_long: u64,
-    /// Detector packets dropped because the receive queue was full.
-    pub dropped_unread: u64,
     /// Connections closed because the peer sent malformed data.
     pub malformed: u64,
     /// Incoming connections refused because of a limit or an unacceptable certificate.
@@ -82,7 +79,6 @@ impl Counters {
             dropped_unreachable: self.dropped_unreachable.get(),
             dropped_unknown: self.dropped_unknown.get(),
             dropped_too_long: self.dropped_too_long.get(),
-            dropped_unread: self.dropped_unread.get(),
             malformed: self.malformed.get(),
             refused: self.refused.get(),
             failed_dials: self.failed_dials.get(),
