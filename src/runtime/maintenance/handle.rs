@@ -4,12 +4,12 @@
 //! on the drivers.
 
 use crate::storage::backend::NodeDisk;
-use crate::storage::flusher::FlushRequest;
+use crate::storage::flusher::{self, FlushRequest};
 use dunlin_core::node::{Input, Sharding};
 use dunlin_host::process::allocator::release_unused;
 use dunlin_store::{Log, RecordRef};
 use std::collections::BTreeMap;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -107,13 +107,7 @@ impl MaintenanceHandle {
         &self,
         work: impl FnOnce(&mut Log<NodeDisk>) -> T + Send + 'static,
     ) -> Result<T, Stopped> {
-        let (response, responses) = sync_channel(1);
-        let work = Box::new(move |log: &mut Log<NodeDisk>| {
-            // Fails only if the calling thread has exited.
-            let _ = response.send(work(log));
-        });
-        self.flusher.send(FlushRequest::WithLog(work)).map_err(|_| Stopped)?;
-        responses.recv().map_err(|_| Stopped)
+        flusher::with_log(&self.flusher, work).ok_or(Stopped)
     }
 
     pub(crate) fn wait(&self, how_long: Duration) -> Result<(), Stopped> {

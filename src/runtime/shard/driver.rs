@@ -549,7 +549,7 @@ impl ShardDriver {
     async fn close_log(&mut self) -> DriverExit {
         match tokio::time::timeout(CLOSE_TIMEOUT, self.storage.close_log()).await {
             Ok(Some(Ok(()))) => DriverExit::Clean,
-            Ok(Some(Err(error))) => DriverExit::Poisoned(error.to_string()),
+            Ok(Some(Err(why))) => DriverExit::Poisoned(why),
             Ok(None) => DriverExit::flusher_exited(),
             Err(_) => DriverExit::Failed("timed out closing the log".into()),
         }

@@ -13,9 +13,9 @@ use dunlin_core::node::StoreResponse;
 use dunlin_core::usage::UsageCache;
 use dunlin_host::process::allocator::release_unused;
 use dunlin_model::causal::Actor;
-use dunlin_store::{AppendError, DiskError, KeySnapshot, Log, PendingRecord, Record};
+use dunlin_store::{AppendError, KeySnapshot, Log, PendingRecord, Record};
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc::UnboundedSender;
@@ -63,20 +63,8 @@ pub(crate) enum FlushResponse {
     ActorRotated(Option<Actor>),
     /// A write or fdatasync failed. The state of the log is unknown and the process must exit (fsync rule).
     Poisoned(String),
-    /// The result of closing the log.
-    Closed(Result<(), CloseError>),
-}
-
-/// The reason that the log was not closed cleanly.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum CloseError {
-    #[error(transparent)]
-    Job(AppendError),
-    #[error(transparent)]
-    Disk(DiskError),
-    /// An earlier write failed, with this message.
-    #[error("{0}")]
-    Poisoned(String),
+    /// The result of closing the log, with the reason if it was not closed cleanly.
+    Closed(Result<(), String>),
 }
 
 /// A snapshot of the keys that listings use without involving the flusher. The flusher clears it before each append, so
@@ -133,6 +121,20 @@ pub(super) fn start(
     };
     std::thread::Builder::new().name("flusher".into()).spawn(move || flusher.run())?;
     Ok(sender)
+}
+
+/// Runs `work` on the flusher thread and waits for its result. Returns `None` if the flusher has exited.
+pub(crate) fn with_log<T: Send + 'static>(
+    flusher: &Sender<FlushRequest>,
+    work: impl FnOnce(&mut Log<NodeDisk>) -> T + Send + 'static,
+) -> Option<T> {
+    let (response, responses) = sync_channel(1);
+    let work = Box::new(move |log: &mut Log<NodeDisk>| {
+        // Fails only if the calling thread has exited.
+        let _ = response.send(work(log));
+    });
+    flusher.send(FlushRequest::WithLog(work)).ok()?;
+    responses.recv().ok()
 }
 
 struct Flusher {
@@ -198,8 +200,8 @@ impl Flusher {
         if let Err(Exit::Closing) = going {
             // Finish the running job, or the next startup has to scan its segment.
             let sealed = self.jobs.wait(&mut self.log);
-            let closed = sealed.map_err(CloseError::Job);
-            let closed = closed.and_then(|()| self.log.close().map_err(CloseError::Disk));
+            let closed = sealed.map_err(|error| error.to_string());
+            let closed = closed.and_then(|()| self.log.close().map_err(|error| error.to_string()));
             let _ = self.shards.send_first(FlushResponse::Closed(closed));
         }
     }
@@ -551,7 +553,7 @@ mod tests {
     #[test]
     fn snapshot_is_shared_until_the_next_append() {
         let mut harness = harness(1 << 16);
-        let (response, responses) = std::sync::mpsc::sync_channel(1);
+        let (response, responses) = sync_channel(1);
         harness.requests.send(FlushRequest::Snapshot(response)).unwrap();
         assert!(Arc::ptr_eq(&responses.recv().unwrap(), &harness.snapshot.get().unwrap()));
         harness.append(0..1, 300);

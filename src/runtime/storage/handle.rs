@@ -2,7 +2,7 @@
 
 use super::append_queue::AppendQueue;
 use super::backend::NodeDisk;
-use super::flusher::{self, Append, CloseError, FlushRequest, FlushResponse, SharedSnapshot};
+use super::flusher::{self, Append, FlushRequest, FlushResponse, SharedSnapshot};
 use super::listing_pool::{CompletedPage, ListingPool, ListingThreads, NodeFinder};
 use super::read_pool::{CompletedRead, ReadPool};
 use super::record_cache::RecordCache;
@@ -151,14 +151,14 @@ impl StorageHandle {
 
     /// Closes the log after all earlier appends. Returns an error if the log is poisoned, and `None` if the flusher
     /// exited without a result.
-    pub(crate) async fn close_log(&mut self) -> Option<Result<(), CloseError>> {
+    pub(crate) async fn close_log(&mut self) -> Option<Result<(), String>> {
         if !self.appends.send(FlushRequest::Close) {
             return None;
         }
         loop {
             match self.flushed.recv().await? {
                 FlushResponse::Closed(result) => return Some(result),
-                FlushResponse::Poisoned(why) => return Some(Err(CloseError::Poisoned(why))),
+                FlushResponse::Poisoned(why) => return Some(Err(why)),
                 FlushResponse::Completed(_) | FlushResponse::ActorRotated(_) => {}
             }
         }

@@ -15,7 +15,7 @@ use dunlin_model::base::Tenant;
 use dunlin_model::filter::{IndexDefinition, Lookup};
 use dunlin_model::policy::Namespaces;
 use dunlin_model::ring::PartitionId;
-use dunlin_store::{KeyFinder, KeyPage, KeyQuery, KeySnapshot, ListError, Log, Search, indexes_of};
+use dunlin_store::{KeyFinder, KeyPage, KeyQuery, KeySnapshot, ListError, Search, indexes_of};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::mpsc::{Sender, sync_channel};
@@ -305,15 +305,4 @@ impl Worker {
         tracing::warn!("listing failed because compaction removed its segments on every attempt");
         None
     }
-}
-
-/// Takes a snapshot of the store's keys. Returns `None` if the flusher has exited.
-pub(crate) fn key_snapshot(flusher: &Sender<FlushRequest>) -> Option<KeySnapshot> {
-    let (response, responses) = sync_channel(1);
-    let work = Box::new(move |log: &mut Log<NodeDisk>| {
-        // The receiver is waiting below, so this cannot fail.
-        let _ = response.send(log.key_snapshot());
-    });
-    flusher.send(FlushRequest::WithLog(work)).ok()?;
-    responses.recv().ok()
 }

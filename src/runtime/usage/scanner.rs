@@ -1,8 +1,8 @@
 //! A thread that runs the usage scans of this node's store in rotation.
 
 use crate::cluster::clock::ClusterClock;
-use crate::storage::flusher::FlushRequest;
-use crate::storage::listing_pool::{NodeFinder, key_snapshot};
+use crate::storage::flusher::{FlushRequest, with_log};
+use crate::storage::listing_pool::NodeFinder;
 use dunlin_core::usage::UsageScan;
 use dunlin_host::process::allocator::release_and_recv;
 use dunlin_store::ListError;
@@ -59,7 +59,7 @@ fn run(requests: &Receiver<Job>, finder: &NodeFinder, flusher: &Sender<FlushRequ
         }
         let mut started = Instant::now();
         let result = job.scan.step(clock.now(), finder.usage(), finder.keys(), || {
-            let snapshot = key_snapshot(flusher);
+            let snapshot = with_log(flusher, |log| log.key_snapshot());
             // Waiting for the flusher takes no CPU time.
             started = Instant::now();
             snapshot.ok_or_else(|| ListError::Unreadable("the log is closed".into()))
