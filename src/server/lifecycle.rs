@@ -6,7 +6,7 @@ use super::control::thread::{ControlThread, entropy};
 use crate::drain::{drain_on_request, finish_peer_requests};
 use crate::join::probation::{check_probation, failed_probation};
 use crate::service_manager::report_readiness;
-use crate::shard_threads::{ShardThreads, ShardWork, Started};
+use crate::shard_threads::{ShardThreads, Started};
 use dunlin_core::control::{LayoutReplicator, LayoutTimings, StoreCheck, View};
 use dunlin_core::membership::Identity;
 use dunlin_core::node::Sharding;
@@ -21,7 +21,7 @@ use dunlin_host::tls::admission::PeerAdmission;
 use dunlin_host::tls::certificates::{Authority, TlsFiles};
 use dunlin_host::tls::inspect::key_hash;
 use dunlin_host::tls::watcher::CertificateWatcher;
-use dunlin_http::{HttpLimits, HttpState, HttpTls, MAX_ASSIGNED_CONNECTIONS};
+use dunlin_http::{HttpLimits, HttpState, HttpTls};
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{ClusterId, NodeId, NodeVersions, VersionRange};
 use dunlin_model::causal::{Actor, TokenSecret};
@@ -316,11 +316,7 @@ async fn serve_until(
     let Drivers { first, others, transport, .. } = drivers;
     let peer_requests: Vec<_> = others.iter().chain([&first]).map(|driver| driver.peer_requests()).collect();
     let shutdown_timeout = state.limits.shutdown_timeout;
-    let (senders, connections): (Vec<_>, Vec<_>) =
-        others.iter().map(|_| mpsc::channel(MAX_ASSIGNED_CONNECTIONS)).unzip();
-    let work =
-        others.into_iter().zip(connections).map(|(driver, connections)| ShardWork { driver, connections }).collect();
-    let Started { threads, serving, mut failures } = ShardThreads::start(work, &state)?;
+    let Started { threads, senders, serving, mut failures } = ShardThreads::start(others, &state)?;
     let (stop, stopping) = tokio::sync::oneshot::channel::<()>();
     // Dropping the sender is the stop signal.
     let stopping = Box::pin(async { drop(stopping.await) });
@@ -355,15 +351,16 @@ async fn serve_until(
         exit = &mut driven => Some(exit),
     };
     drop(stop);
-    let (exit, requested) = match (exited, failure) {
-        (Some(exit), _) => (exit, Requested::No),
+    let is_requested = exited.is_none() && failure.is_none();
+    let exit = match (exited, failure) {
+        (Some(exit), _) => exit,
         (None, Some(exit)) => {
             // Dropping the first driver fails its pending requests and stops it from accepting new ones.
             drop(driven);
             transport.shutdown().await;
-            (exit, Requested::No)
+            exit
         }
-        (None, None) => (driven.await, Requested::Yes),
+        (None, None) => driven.await,
     };
     // Give the last responses time to be written.
     if tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut served).await.is_err() {
@@ -371,20 +368,13 @@ async fn serve_until(
     }
     lifecycle.send_replace(Lifecycle::Stopped);
     let joined = control.join().await;
-    match (exit, requested) {
-        (DriverExit::Clean, Requested::Yes) => joined,
-        (DriverExit::Clean, Requested::No) => Err(ServeError::Failed("the HTTP server exited unexpectedly".into())),
-        (DriverExit::Poisoned(why), _) => Err(ServeError::StorePoisoned(why)),
-        (DriverExit::Halted(why), _) => Err(why),
-        (DriverExit::Failed(why), _) => Err(ServeError::Failed(why)),
+    match exit {
+        DriverExit::Clean if is_requested => joined,
+        DriverExit::Clean => Err(ServeError::Failed("the HTTP server exited unexpectedly".into())),
+        DriverExit::Poisoned(why) => Err(ServeError::StorePoisoned(why)),
+        DriverExit::Halted(why) => Err(why),
+        DriverExit::Failed(why) => Err(ServeError::Failed(why)),
     }
-}
-
-/// Whether the shutdown was requested.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Requested {
-    Yes,
-    No,
 }
 
 fn load_tls(settings: &Settings, node: NodeId, expected: ClusterId) -> Result<TlsFiles, ServeError> {

@@ -5,7 +5,7 @@
 
 use dunlin_host::process::SHUTDOWN_TIMEOUT;
 use dunlin_host::process::error::ServeError;
-use dunlin_http::{AssignedConnection, HttpState};
+use dunlin_http::{AssignedConnection, HttpState, MAX_ASSIGNED_CONNECTIONS};
 use dunlin_runtime::executor::block_on;
 use dunlin_runtime::shard::driver::{DriverExit, ShardDriver};
 use std::convert::Infallible;
@@ -24,19 +24,16 @@ pub(crate) struct ShardThreads {
 /// The result of starting the shard threads.
 pub(crate) struct Started {
     pub(crate) threads: ShardThreads,
+    /// The channels on which the threads receive client connections.
+    pub(crate) senders: Vec<mpsc::Sender<AssignedConnection>>,
     /// The main thread's HTTP server holds this until its connections are closed.
     pub(crate) serving: mpsc::Sender<Infallible>,
     /// Receives the reason if a driver exits unexpectedly.
     pub(crate) failures: mpsc::Receiver<DriverExit>,
 }
 
-/// A shard's driver and the channel on which it receives client connections.
-pub(crate) struct ShardWork {
-    pub(crate) driver: ShardDriver,
-    pub(crate) connections: mpsc::Receiver<AssignedConnection>,
-}
-
 /// One thread's ends of the shutdown channels.
+#[derive(Clone)]
 struct Signals {
     stop: watch::Receiver<bool>,
     running: mpsc::Sender<Infallible>,
@@ -45,20 +42,19 @@ struct Signals {
 }
 
 impl ShardThreads {
-    /// Starts one thread per item of `work`.
-    pub(crate) fn start(work: Vec<ShardWork>, state: &Arc<HttpState>) -> Result<Started, ServeError> {
+    /// Starts one thread per driver.
+    pub(crate) fn start(drivers: Vec<ShardDriver>, state: &Arc<HttpState>) -> Result<Started, ServeError> {
         let (stop, stopped) = watch::channel(false);
         let (running, all_ended) = mpsc::channel(1);
         let (serving, all_served) = mpsc::channel(1);
         // Capacity 1 is enough, because the first failure stops the node.
         let (failed, failures) = mpsc::channel(1);
-        for ShardWork { driver, connections } in work {
-            let signals = Signals {
-                stop: stopped.clone(),
-                running: running.clone(),
-                serving: serving.clone(),
-                failed: failed.clone(),
-            };
+        let signals = Signals { stop: stopped, running, serving, failed };
+        let mut senders = Vec::new();
+        for driver in drivers {
+            let (sender, connections) = mpsc::channel(MAX_ASSIGNED_CONNECTIONS);
+            senders.push(sender);
+            let signals = signals.clone();
             let state = Arc::clone(state);
             let name = format!("shard-{}", driver.shard());
             let thread = std::thread::Builder::new().name(name);
@@ -67,7 +63,7 @@ impl ShardThreads {
                 .map_err(|error| ServeError::Failed(cannot_start(&error)))?;
         }
         let threads = ShardThreads { serving: all_served, stop, running: all_ended };
-        Ok(Started { threads, serving, failures })
+        Ok(Started { threads, senders, serving: signals.serving, failures })
     }
 
     /// Waits until all client connections on all threads are closed.
