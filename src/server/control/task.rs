@@ -26,7 +26,7 @@ use dunlin_model::policy::Policies;
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::cluster::control_handle::{ControlInbox, ControlRequest};
 use dunlin_runtime::cluster::node_settings::NodeSettings;
-use dunlin_runtime::cluster::settings::{ClusterSettings, SettingConflict};
+use dunlin_runtime::cluster::settings::ClusterSettings;
 use dunlin_runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle, update_trackers};
 use dunlin_runtime::telemetry::metrics::Metrics;
 use dunlin_runtime::transport::detector::{DetectorEndpoint, Payload};
@@ -195,13 +195,12 @@ impl ControlTask {
                 Next::Input(input) => self.handle(input, &mut effects),
                 Next::Request(request) => self.on_request(request, &mut effects),
                 Next::Publish => self.publish(),
-                Next::WrongBinary(Some(error)) => self.on_wrong_binary(error),
+                Next::WrongBinary(Some(error)) => self.halt(ServeError::Refused(error.to_string())),
                 Next::WrongBinary(None) => {}
                 Next::Duplicate(evidence) => self.on_duplicate(evidence),
                 Next::Failed(why) => {
                     // Stop handling input, because any message sent now could depend on state that was not saved.
-                    self.halted = Some(ServeError::Failed(why));
-                    self.publish();
+                    self.halt(ServeError::Failed(why));
                     // An error means that the server has already exited.
                     let _ = self.context.lifecycle.wait_for(|lifecycle| *lifecycle >= Lifecycle::Leaving).await;
                     break;
@@ -227,8 +226,7 @@ impl ControlTask {
         if self.control.view().store_check == StoreCheck::Confirmed && !is_stale_copy {
             return tracing::error!("{evidence}; {DUPLICATE_ADVICE}");
         }
-        self.halted = Some(ServeError::IdentityTaken(format!("{evidence}; {DUPLICATE_ADVICE}")));
-        self.publish();
+        self.halt(ServeError::IdentityTaken(format!("{evidence}; {DUPLICATE_ADVICE}")));
     }
 
     fn on_request(&mut self, request: ControlRequest, effects: &mut Vec<ControlEffect>) {
@@ -240,7 +238,7 @@ impl ControlTask {
         match self.encryption_gate.screen(input, self.control.policies(), &self.context.transport) {
             Ok(Some(input)) => self.handle(input, effects),
             Ok(None) => {}
-            Err(conflict) => self.on_setting_conflict(&conflict),
+            Err(conflict) => self.halt(ServeError::Refused(conflict.to_string())),
         }
     }
 
@@ -248,17 +246,13 @@ impl ControlTask {
     fn update_settings(&mut self) {
         self.settings = Arc::new(ClusterSettings::of(self.control.policies()));
         if let Err(conflict) = self.encryption_gate.check(&self.settings) {
-            self.on_setting_conflict(&conflict);
+            self.halt(ServeError::Refused(conflict.to_string()));
         }
     }
 
-    fn on_setting_conflict(&mut self, conflict: &SettingConflict) {
-        self.halted = Some(ServeError::Refused(conflict.to_string()));
-        self.publish();
-    }
-
-    fn on_wrong_binary(&mut self, error: VersionError) {
-        self.halted = Some(ServeError::Refused(error.to_string()));
+    /// Tells the drivers that the node must stop.
+    fn halt(&mut self, error: ServeError) {
+        self.halted = Some(error);
         self.publish();
     }
 
@@ -267,7 +261,7 @@ impl ControlTask {
         self.skew_log.log(now, view, self.control.members());
         match view.layouts.check_binary(VersionRange::SUPPORTED) {
             Ok(()) => self.context.transport.versions().raise(view.layouts.newest().cluster_version),
-            Err(error) => self.on_wrong_binary(error),
+            Err(error) => self.halt(ServeError::Refused(error.to_string())),
         }
     }
 
@@ -285,8 +279,7 @@ impl ControlTask {
             ModeConflict::Exit => {
                 release_from_memory(self.directory.path());
                 let why = format!("{problem}; start this node {remedy} storage.durability = \"memory\"");
-                self.halted = Some(ServeError::Refused(why));
-                self.publish();
+                self.halt(ServeError::Refused(why));
             }
             ModeConflict::IgnorePeer if self.mode_log.allows(Instant::now()) => {
                 tracing::error!("{problem} (storage.durability); exchanging no data with that node");
