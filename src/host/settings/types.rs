@@ -124,8 +124,6 @@ impl Choice for LogFormat {
 }
 
 impl<T: Choice> Setting for T {
-    const SHAPE: Shape = Shape::Quoted;
-
     fn read(input: &Input) -> Option<Self> {
         let text = input.text()?;
         T::CHOICES.iter().find(|(name, _)| *name == text).map(|(_, value)| *value)
@@ -137,8 +135,6 @@ impl<T: Choice> Setting for T {
 }
 
 impl Setting for CompressionRules {
-    const SHAPE: Shape = Shape::Quoted;
-
     /// Reads one algorithm for all keys, or one per prefix as a TOML table or as comma-separated `prefix=name` pairs.
     fn read(input: &Input) -> Option<Self> {
         let rules: Vec<(&str, &str)> = match (input.table(), input.text()) {
@@ -166,8 +162,6 @@ impl Setting for CompressionRules {
 }
 
 impl Setting for Quorum {
-    const SHAPE: Shape = Shape::Quoted;
-
     fn read(input: &Input) -> Option<Self> {
         let count = |number| u8::try_from(number).ok().filter(|count| input.bounds.contains((*count).into()));
         match (input.number(), input.text()) {
@@ -198,8 +192,6 @@ impl Setting for Sloppiness {
 }
 
 impl Setting for ClusterId {
-    const SHAPE: Shape = Shape::Quoted;
-
     fn read(input: &Input) -> Option<Self> {
         input.text()?.parse().ok()
     }
@@ -210,8 +202,6 @@ impl Setting for ClusterId {
 }
 
 impl Setting for SocketAddr {
-    const SHAPE: Shape = Shape::Quoted;
-
     fn read(input: &Input) -> Option<Self> {
         input.text()?.parse().ok()
     }
@@ -222,8 +212,6 @@ impl Setting for SocketAddr {
 }
 
 impl Setting for HostPort {
-    const SHAPE: Shape = Shape::Quoted;
-
     fn read(input: &Input) -> Option<Self> {
         input.text()?.parse().ok()
     }
@@ -234,8 +222,6 @@ impl Setting for HostPort {
 }
 
 impl Setting for AllowedOrigin {
-    const SHAPE: Shape = Shape::Quoted;
-
     fn read(input: &Input) -> Option<Self> {
         AllowedOrigin::parse(input.text()?)
     }
@@ -246,8 +232,6 @@ impl Setting for AllowedOrigin {
 }
 
 impl Setting for HostPattern {
-    const SHAPE: Shape = Shape::Quoted;
-
     fn read(input: &Input) -> Option<Self> {
         input.text()?.parse().ok()
     }

@@ -1,7 +1,7 @@
 //! Parsing and formatting of durations and sizes.
 
+use super::Bounds;
 use super::value::{Input, Setting};
-use super::{Bounds, Shape};
 use bytesize::ByteSize;
 use dunlin_api::BareUnit;
 use std::time::Duration;
@@ -39,8 +39,6 @@ fn parse_millis(text: &str) -> Option<u64> {
 }
 
 impl Setting for Duration {
-    const SHAPE: Shape = Shape::Quoted;
-
     fn read(input: &Input) -> Option<Self> {
         let millis = input.number().or_else(|| parse_millis(input.text()?))?;
         input.bounds.contains(millis).then(|| Duration::from_millis(millis))
@@ -53,8 +51,6 @@ impl Setting for Duration {
 }
 
 impl Setting for Size {
-    const SHAPE: Shape = Shape::Quoted;
-
     fn read(input: &Input) -> Option<Self> {
         let bytes = input.number().or_else(|| Some(parse_size(input.text()?).ok()?.as_u64()))?;
         input.bounds.contains(bytes).then_some(Size(bytes))

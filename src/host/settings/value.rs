@@ -12,8 +12,8 @@ const MAX_SHOWN_CHARACTERS: usize = 80;
 
 /// A type that a setting can have.
 pub(super) trait Setting: Sized {
-    /// The type's TOML syntax.
-    const SHAPE: Shape;
+    /// The type's TOML syntax. Most types are written as strings.
+    const SHAPE: Shape = Shape::Quoted;
     /// Parses a value. Returns `None` if it is invalid or out of bounds.
     fn read(input: &Input) -> Option<Self>;
     /// Describes the allowed values, for error messages and documentation.
@@ -198,8 +198,6 @@ impl Setting for bool {
 }
 
 impl Setting for String {
-    const SHAPE: Shape = Shape::Quoted;
-
     fn read(input: &Input) -> Option<Self> {
         let text = input.text()?;
         input.bounds.contains(text.len() as u64).then(|| text.into())
@@ -211,8 +209,6 @@ impl Setting for String {
 }
 
 impl Setting for PathBuf {
-    const SHAPE: Shape = Shape::Quoted;
-
     fn read(input: &Input) -> Option<Self> {
         let text = input.text().filter(|text| !text.is_empty() && !is_remote(text))?;
         Some(input.base.join(text))
