@@ -48,24 +48,22 @@ impl fmt::Debug for ClusterId {
 impl FromStr for NodeId {
     type Err = IdError;
     fn from_str(text: &str) -> Result<Self, IdError> {
-        exact_hex(text, 16)?;
-        u64::from_str_radix(text, 16).map(NodeId).map_err(|_| IdError { text: text.into(), digits: 16 })
+        exact_hex(text, 16).map(|id| NodeId(id as u64))
     }
 }
 
 impl FromStr for ClusterId {
     type Err = IdError;
     fn from_str(text: &str) -> Result<Self, IdError> {
-        exact_hex(text, 32)?;
-        u128::from_str_radix(text, 16).map(ClusterId).map_err(|_| IdError { text: text.into(), digits: 32 })
+        exact_hex(text, 32).map(ClusterId)
     }
 }
 
-fn exact_hex(text: &str, digits: usize) -> Result<(), IdError> {
-    if text.len() == digits && text.bytes().all(|b| b.is_ascii_hexdigit()) {
-        return Ok(());
+fn exact_hex(text: &str, digits: usize) -> Result<u128, IdError> {
+    match u128::from_str_radix(text, 16) {
+        Ok(id) if text.len() == digits && !text.starts_with('+') => Ok(id),
+        _ => Err(IdError { text: text.into(), digits }),
     }
-    Err(IdError { text: text.into(), digits })
 }
 
 #[cfg(test)]

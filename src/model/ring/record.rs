@@ -85,47 +85,26 @@ impl From<Layout> for LayoutRecord {
 impl TryFrom<LayoutRecord> for Layout {
     type Error = LayoutError;
     fn try_from(record: LayoutRecord) -> Result<Self, LayoutError> {
-        let LayoutRecord {
-            version,
-            cluster,
-            partitions: partitioning,
-            replicas,
-            nodes,
-            rows,
-            dead,
-            actor_gc,
-            departed,
-            strong,
-            groups,
-            fenced,
-            cluster_version,
-            partition_keys,
-            counters,
-            schema_change,
-        } = record;
-        let departed = departed.unwrap_or_default();
-        let strong = strong.unwrap_or_default();
-        let dead = dead.unwrap_or_default();
-        let (epoch, actors) = actor_gc.unwrap_or_default();
-        let placement = Placement::from_rows(replicas.min(nodes.len()), &nodes, &rows)?;
+        let (epoch, actors) = record.actor_gc.unwrap_or_default();
+        let placement = Placement::from_rows(record.replicas.min(record.nodes.len()), &record.nodes, &record.rows)?;
         let layout = Self {
-            version,
-            cluster,
-            partitioning,
-            replicas,
-            nodes,
+            version: record.version,
+            cluster: record.cluster,
+            partitioning: record.partitions,
+            replicas: record.replicas,
+            nodes: record.nodes,
             placement,
-            dead,
-            departed,
+            dead: record.dead.unwrap_or_default(),
+            departed: record.departed.unwrap_or_default(),
             epoch,
             actors,
-            strong,
-            groups: groups.unwrap_or_default(),
-            fenced: fenced.unwrap_or_default(),
-            cluster_version: cluster_version.unwrap_or_default(),
-            partition_keys: partition_keys.unwrap_or_default(),
-            counters: counters.unwrap_or_default(),
-            schema_change,
+            strong: record.strong.unwrap_or_default(),
+            groups: record.groups.unwrap_or_default(),
+            fenced: record.fenced.unwrap_or_default(),
+            cluster_version: record.cluster_version.unwrap_or_default(),
+            partition_keys: record.partition_keys.unwrap_or_default(),
+            counters: record.counters.unwrap_or_default(),
+            schema_change: record.schema_change,
         };
         layout.validate()?;
         Ok(layout)
