@@ -27,7 +27,7 @@ mod versions;
 
 pub use frame::{Decoder, Encoder, FRAME_HEADER_BYTES, FrameError, PREAMBLE_BYTES, Preamble, StreamKind};
 pub use peers::{Transport, TransportConfig};
-pub use quic::counters::TransportCounters;
+pub use quic::counters::{CounterSet, TransportCounters};
 pub use quic::endpoint::{DialError, JOIN_PROTOCOL, TransportError, dial, join_transport_config};
 pub use quic::limits;
 pub use received::Received;

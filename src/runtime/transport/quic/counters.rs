@@ -6,58 +6,44 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(crate) struct Counter(AtomicU64);
 
 /// The live counters of one endpoint.
-#[derive(Debug, Default)]
-pub(crate) struct Counters {
-    pub(crate) sent: Counter,
-    pub(crate) received: Counter,
-    pub(crate) dropped_full: Counter,
-    pub(crate) dropped_unreachable: Counter,
-    pub(crate) dropped_unknown: Counter,
-    pub(crate) dropped_too_long: Counter,
-    pub(crate) malformed: Counter,
-    pub(crate) refused: Counter,
-    pub(crate) failed_dials: Counter,
-    pub(crate) abandoned_dials: Counter,
-    pub(crate) connected: Counter,
-    pub(crate) resets: Counter,
-    pub(crate) shard_connected: Counter,
-    pub(crate) shard_failed: Counter,
-    pub(crate) shard_closed: Counter,
-}
+pub(crate) type Counters = CounterSet<Counter>;
 
 /// A snapshot of an endpoint's counters.
+pub type TransportCounters = CounterSet<u64>;
+
+/// One `T` for each kind of event that an endpoint counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct TransportCounters {
+pub struct CounterSet<T> {
     /// Frames or datagrams written to a connection.
-    pub sent: u64,
+    pub sent: T,
     /// Complete messages or datagrams received.
-    pub received: u64,
+    pub received: T,
     /// Messages dropped because the send queue for the peer was full.
-    pub dropped_full: u64,
+    pub dropped_full: T,
     /// Messages dropped because the peer was unreachable.
-    pub dropped_unreachable: u64,
+    pub dropped_unreachable: T,
     /// Messages dropped because the peer's address is unknown.
-    pub dropped_unknown: u64,
+    pub dropped_unknown: T,
     /// Messages dropped because they exceed the size limit.
-    pub dropped_too_long: u64,
+    pub dropped_too_long: T,
     /// Connections closed because the peer sent malformed data.
-    pub malformed: u64,
+    pub malformed: T,
     /// Incoming connections refused because of a limit or an unacceptable certificate.
-    pub refused: u64,
+    pub refused: T,
     /// Dials that failed.
-    pub failed_dials: u64,
+    pub failed_dials: T,
     /// Dials that were restarted because the peer showed signs of life.
-    pub abandoned_dials: u64,
+    pub abandoned_dials: T,
     /// Dials that succeeded.
-    pub connected: u64,
+    pub connected: T,
     /// Outgoing connections ended by a stateless reset from a restarted peer.
-    pub resets: u64,
+    pub resets: T,
     /// Dials of shard connections that succeeded.
-    pub shard_connected: u64,
+    pub shard_connected: T,
     /// Dials of shard connections that failed.
-    pub shard_failed: u64,
+    pub shard_failed: T,
     /// Outgoing shard connections that have ended.
-    pub shard_closed: u64,
+    pub shard_closed: T,
 }
 
 impl Counter {
@@ -70,7 +56,7 @@ impl Counter {
     }
 }
 
-impl Counters {
+impl CounterSet<Counter> {
     pub(crate) fn snapshot(&self) -> TransportCounters {
         TransportCounters {
             sent: self.sent.get(),
