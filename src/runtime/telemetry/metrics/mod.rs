@@ -1,7 +1,6 @@
 //! A node's metrics, exported in the OpenMetrics text format. Metric names are a stable interface.
 
 mod clocks;
-mod errors;
 mod find;
 mod large_values;
 mod memory;
@@ -25,7 +24,6 @@ use dunlin_core::replication::Outcome;
 use dunlin_model::base::KeyPrefix;
 use dunlin_model::policy::Namespaces;
 use dunlin_store::IndexStatus;
-use errors::ErrorMetrics;
 use find::FindMetrics;
 pub use large_values::LargeValueMetrics;
 use memory::MemoryMetrics;
@@ -40,7 +38,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
-use quorums::QuorumMetrics;
+use quorums::QuorumLabels;
 use std::collections::BTreeMap;
 use std::hash::Hash;
 use std::sync::Arc;
@@ -80,8 +78,11 @@ pub struct Metrics {
     large_values: LargeValueMetrics,
     peers: PeerMetrics,
     clocks: ClockMetrics,
-    quorums: QuorumMetrics,
-    errors: ErrorMetrics,
+    quorums: ThreadFamily<QuorumLabels, Count>,
+    /// The failures that the HTTP status does not show: a batch gets 200 even if all its operations fail, and 507 stands
+    /// for both a full disk and an exceeded quota.
+    errors: ThreadFamily<ErrorLabels, Count>,
+    batch_operations: ThreadFamily<OperationLabel, Count>,
     find: FindMetrics,
     namespaces: NamespaceMetrics,
     requests_in_flight: Family<InFlightLabels, Gauge>,
@@ -132,6 +133,12 @@ struct OperationLabel {
     operation: &'static str,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
+struct ErrorLabels {
+    operation: &'static str,
+    code: String,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct EventLabel(NodeEvent);
 
@@ -179,8 +186,10 @@ impl Metrics {
         self.large_values.register(registry);
         self.peers.register(registry);
         self.clocks.register(registry);
-        self.quorums.register(registry);
-        self.errors.register(registry);
+        registry.register("quorums", "Quorum reads and writes, by outcome", self.quorums.clone());
+        let errors = "Requests and operations of batches with a 5xx status, by error code";
+        registry.register("server_errors", errors, self.errors.clone());
+        registry.register("batch_operations", "Completed operations of batches", self.batch_operations.clone());
         self.find.register(registry);
         self.namespaces.register(registry);
         let lag = "Delay between the deadline of a timer and its thread waking up";
@@ -218,7 +227,9 @@ impl Metrics {
 
     /// Counts the quorum outcome of a read or write.
     pub fn count_quorum(&self, operation: &'static str, outcome: &Outcome) {
-        self.quorums.count(operation, outcome);
+        if let Some(outcome) = quorums::name_of(outcome) {
+            self.quorums.count(QuorumLabels { operation, outcome });
+        }
     }
 
     /// Counts a request that finds keys by value.
@@ -336,12 +347,12 @@ impl Metrics {
 
     /// Counts a request or an operation of a batch that has failed with a 5xx status and the error `code`.
     pub fn count_server_error(&self, operation: &'static str, code: &str) {
-        self.errors.count_error(operation, code);
+        self.errors.count(ErrorLabels { operation, code: code.to_owned() });
     }
 
     /// Counts an operation of a batch, whether or not it has succeeded.
     pub fn count_batch_operation(&self, operation: &'static str) {
-        self.errors.count_batch_operation(operation);
+        self.batch_operations.count(OperationLabel { operation });
     }
 
     /// Counts an event from the core. The label is the event's name in snake case.

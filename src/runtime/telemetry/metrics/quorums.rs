@@ -1,34 +1,16 @@
-//! Metrics for the outcomes of quorum reads and writes.
+//! Labels for the outcomes of quorum reads and writes.
 
-use super::thread_family::{Count, ThreadFamily};
 use dunlin_core::replication::{Failure, Outcome, TransactionError};
 use prometheus_client::encoding::EncodeLabelSet;
-use prometheus_client::registry::Registry;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
-struct QuorumLabels {
-    operation: &'static str,
-    outcome: &'static str,
-}
-
-/// Counts by operation and outcome.
-#[derive(Debug, Default)]
-pub(super) struct QuorumMetrics(ThreadFamily<QuorumLabels, Count>);
-
-impl QuorumMetrics {
-    pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register("quorums", "Quorum reads and writes, by outcome", self.0.clone());
-    }
-
-    pub(super) fn count(&self, operation: &'static str, outcome: &Outcome) {
-        if let Some(outcome) = name_of(outcome) {
-            self.0.count(QuorumLabels { operation, outcome });
-        }
-    }
+pub(super) struct QuorumLabels {
+    pub(super) operation: &'static str,
+    pub(super) outcome: &'static str,
 }
 
 /// Returns the outcome label, or `None` if the request was invalid regardless of the quorum.
-fn name_of(outcome: &Outcome) -> Option<&'static str> {
+pub(super) fn name_of(outcome: &Outcome) -> Option<&'static str> {
     Some(match outcome {
         Outcome::Read(result) if result.hinted > 0 => "by_fallbacks",
         Outcome::Incremented { written, .. } if written.hinted > 0 => "by_fallbacks",
