@@ -35,31 +35,43 @@ pub(super) enum NamespaceCommand {
     /// from shorter prefixes. A prefix with keys can become strong. Any other change of the consistency, type or partition keys needs a prefix without keys.
     Set(SetNamespace),
     /// Show the settings that apply to a key, and the namespace that each comes from
-    Show(ShowSettings),
+    Show {
+        /// Key or key prefix, percent-encoded
+        key: KeyPrefix,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
     /// List all namespaces, with the settings that they have
-    List(Listed),
+    List(AdminArgs),
     /// Print all namespaces as a TOML file for `dunlin namespace apply` and `dunlin dev --namespaces`
-    Export(Listed),
+    Export(AdminArgs),
     /// Make the namespaces match a TOML file, and print the difference
     ///
     /// A namespace loses the settings that the file omits. All changes are checked before the first one is made, and the
     /// command can be repeated.
     Apply(Apply),
     /// Remove the settings for a key prefix; the keys are not deleted
-    Remove(RemoveNamespace),
+    Remove {
+        /// Key prefix, as shown by `dunlin namespace list`
+        prefix: KeyPrefix,
+        #[command(flatten)]
+        force: ForceArgs,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
 }
 
 /// Turn authentication on or off
 #[derive(Subcommand)]
 pub(super) enum AuthCommand {
     /// Show whether authentication is on
-    Status(Listed),
+    Status(AdminArgs),
     /// Reject clients without credentials. Creating a user or token also does this
-    Enable(Listed),
+    Enable(AdminArgs),
     /// Give clients without credentials all permissions; users and tokens are kept
     ///
     /// If no admin is left, authenticate with the admin-token file in the data directory of the node at --url.
-    Disable(Listed),
+    Disable(AdminArgs),
 }
 
 /// Manage users and their roles
@@ -70,26 +82,73 @@ pub(super) enum UserCommand {
     /// The first user must be an admin. The command turns authentication on, until `dunlin auth disable`.
     Add(AddUser),
     /// List all users
-    List(Listed),
+    List(AdminArgs),
     /// Remove a user
-    Remove(RemoveUser),
+    Remove {
+        /// User name
+        name: String,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
     /// Change a user's password
-    Password(SetPassword),
+    Password {
+        /// User name
+        name: String,
+        #[command(flatten)]
+        password: PasswordArgs,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
 }
 
 /// Manage bearer tokens
 #[derive(Subcommand)]
 pub(super) enum TokenCommand {
     /// Create a token and print it; it cannot be shown again
-    Create(CreateToken),
+    Create {
+        /// Role to grant: metrics, read, write or admin. All but admin accept a key prefix, e.g. read:logs/. Repeatable
+        #[arg(long = "role", required = true, value_name = "ROLE[:PREFIX]", value_parser = new_grant)]
+        roles: Vec<Grant>,
+        /// Lifetime of the token, e.g. 1h or 30d [default: until revoked]
+        #[arg(long, value_parser = duration)]
+        expires: Option<Duration>,
+        /// Description of the token's purpose
+        #[arg(long, default_value = "")]
+        note: String,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
     /// Create a scoped token for a browser or a link, and print it
     ///
     /// The token is not stored, and ends with the credential that runs this command. It needs no admin.
-    Scoped(CreateScopedToken),
+    Scoped {
+        /// Role to grant: read or write, with a percent-encoded key prefix, e.g. write:cart/ada/. Repeatable with the same role
+        #[arg(long = "role", required = true, value_name = "ROLE[:PREFIX]", value_parser = new_grant)]
+        roles: Vec<Grant>,
+        /// Grant the role for exactly this key, taken literally, instead of a prefix
+        #[arg(long)]
+        key: Option<OsString>,
+        /// Lifetime of the token, at most 30d
+        #[arg(long, alias = "ttl", value_parser = duration, default_value = "1h")]
+        expires: Duration,
+        /// Name of the visitor, with which a renewed token continues the work of the old one
+        #[arg(long)]
+        subject: Option<String>,
+        /// Allow reading the history, including deleted values and their writers
+        #[arg(long)]
+        history: bool,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
     /// List all tokens, without their secrets
-    List(Listed),
+    List(AdminArgs),
     /// Revoke a token
-    Revoke(RevokeToken),
+    Revoke {
+        /// Token id, as shown by `dunlin token list`
+        id: String,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
 }
 
 #[derive(Args)]
@@ -153,33 +212,9 @@ pub(super) struct SetNamespace {
     admin: AdminArgs,
 }
 
-#[derive(Args)]
-pub(super) struct ShowSettings {
-    /// Key or key prefix, percent-encoded
-    key: KeyPrefix,
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
-#[derive(Args)]
-pub(super) struct RemoveNamespace {
-    /// Key prefix, as shown by `dunlin namespace list`
-    prefix: KeyPrefix,
-    #[command(flatten)]
-    force: ForceArgs,
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
-#[derive(Args)]
-pub(super) struct Listed {
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
 /// The option for supplying a password.
 #[derive(Args)]
-struct PasswordArgs {
+pub(super) struct PasswordArgs {
     /// Password; arguments are visible to other local users [default: prompt, or read a line from standard input]
     #[arg(long, env = "DUNLIN_PASSWORD", hide_env_values = true)]
     password: Option<Secret>,
@@ -201,76 +236,14 @@ pub(super) struct AddUser {
     admin: AdminArgs,
 }
 
-#[derive(Args)]
-pub(super) struct RemoveUser {
-    /// User name
-    name: String,
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
-#[derive(Args)]
-pub(super) struct SetPassword {
-    /// User name
-    name: String,
-    #[command(flatten)]
-    password: PasswordArgs,
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
-#[derive(Args)]
-pub(super) struct CreateToken {
-    /// Role to grant: metrics, read, write or admin. All but admin accept a key prefix, e.g. read:logs/. Repeatable
-    #[arg(long = "role", required = true, value_name = "ROLE[:PREFIX]", value_parser = new_grant)]
-    roles: Vec<Grant>,
-    /// Lifetime of the token, e.g. 1h or 30d [default: until revoked]
-    #[arg(long, value_parser = duration)]
-    expires: Option<Duration>,
-    /// Description of the token's purpose
-    #[arg(long, default_value = "")]
-    note: String,
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
-#[derive(Args)]
-pub(super) struct CreateScopedToken {
-    /// Role to grant: read or write, with a percent-encoded key prefix, e.g. write:cart/ada/. Repeatable with the same role
-    #[arg(long = "role", required = true, value_name = "ROLE[:PREFIX]", value_parser = new_grant)]
-    roles: Vec<Grant>,
-    /// Grant the role for exactly this key, taken literally, instead of a prefix
-    #[arg(long)]
-    key: Option<OsString>,
-    /// Lifetime of the token, at most 30d
-    #[arg(long, alias = "ttl", value_parser = duration, default_value = "1h")]
-    expires: Duration,
-    /// Name of the visitor, with which a renewed token continues the work of the old one
-    #[arg(long)]
-    subject: Option<String>,
-    /// Allow reading the history, including deleted values and their writers
-    #[arg(long)]
-    history: bool,
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
-#[derive(Args)]
-pub(super) struct RevokeToken {
-    /// Token id, as shown by `dunlin token list`
-    id: String,
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
 impl AuthCommand {
     pub(super) fn run(self) -> Result<()> {
         let describe =
             |state: &Authentication| format!("authentication is {}\n", if state.enabled { "on" } else { "off" });
         let (admin, state) = match self {
-            Self::Status(Listed { admin }) => return admin.print("/admin/auth", describe),
-            Self::Enable(Listed { admin }) => (admin, Authentication { enabled: true }),
-            Self::Disable(Listed { admin }) => (admin, Authentication { enabled: false }),
+            Self::Status(admin) => return admin.print("/admin/auth", describe),
+            Self::Enable(admin) => (admin, Authentication { enabled: true }),
+            Self::Disable(admin) => (admin, Authentication { enabled: false }),
         };
         admin.request::<()>(Method::PUT, "/admin/auth", Some(json!(state).to_string()))?;
         admin.show(&state, &describe(&state))
@@ -281,11 +254,11 @@ impl NamespaceCommand {
     pub(super) fn run(self) -> Result<()> {
         match self {
             Self::Set(set) => set.run(),
-            Self::Show(ShowSettings { key, admin }) => admin.print(&namespace_path(&key), settings_table),
-            Self::List(Listed { admin }) => admin.print("/admin/namespaces", Listing::to_table),
-            Self::Export(Listed { admin }) => admin.print("/admin/namespaces", Listing::to_toml),
+            Self::Show { key, admin } => admin.print(&namespace_path(&key), settings_table),
+            Self::List(admin) => admin.print("/admin/namespaces", Listing::to_table),
+            Self::Export(admin) => admin.print("/admin/namespaces", Listing::to_toml),
             Self::Apply(apply) => apply.run(),
-            Self::Remove(RemoveNamespace { prefix, force, admin }) => {
+            Self::Remove { prefix, force, admin } => {
                 let Namespaces { namespaces, .. } = admin.request(Method::GET, "/admin/namespaces", None)?;
                 admin.request::<()>(Method::DELETE, &force.add_to(&namespace_path(&prefix)), None)?;
                 report_reach(&admin, &prefix, &namespaces)
@@ -387,11 +360,9 @@ impl UserCommand {
     pub(super) fn run(self) -> Result<()> {
         match self {
             Self::Add(add) => add.run(),
-            Self::List(Listed { admin }) => {
-                admin.print("/admin/users", |response| table(response, "users", &USER_COLUMNS))
-            }
-            Self::Remove(RemoveUser { name, admin }) => admin.request(Method::DELETE, &user_path(&name), None),
-            Self::Password(SetPassword { name, password, admin }) => {
+            Self::List(admin) => admin.print("/admin/users", |response| table(response, "users", &USER_COLUMNS)),
+            Self::Remove { name, admin } => admin.request(Method::DELETE, &user_path(&name), None),
+            Self::Password { name, password, admin } => {
                 update_user(&admin, &name, &UserRequest { password: Some(password.read()?), grants: None })
             }
         }
@@ -401,7 +372,7 @@ impl UserCommand {
 impl TokenCommand {
     pub(super) fn run(self) -> Result<()> {
         match self {
-            Self::Create(CreateToken { roles, expires, note, admin }) => {
+            Self::Create { roles, expires, note, admin } => {
                 let ttl_ms = expires.map(|expires| u64::try_from(expires.as_millis()).unwrap_or(u64::MAX));
                 let request = TokenRequest { grants: roles, ttl_ms, note };
                 let response = admin.send(Method::POST, "/admin/tokens", Some(json!(request).to_string()))?;
@@ -417,7 +388,7 @@ impl TokenCommand {
                 let token: NewToken = admin.parse("/admin/tokens", &response)?;
                 admin.show(&token, &format!("{}\n", token.token))
             }
-            Self::Scoped(CreateScopedToken { roles, key, expires, subject, history, admin }) => {
+            Self::Scoped { roles, key, expires, subject, history, admin } => {
                 let role = match roles.as_slice() {
                     [first, others @ ..] if others.iter().all(|other| other.role == first.role) => first.role,
                     _ => return Err(usage("a scoped token has the same role for all its prefixes".to_owned())),
@@ -434,10 +405,8 @@ impl TokenCommand {
                 let token: ScopedToken = admin.request(Method::POST, "/auth/scoped-tokens", Some(body))?;
                 admin.show(&token, &format!("{}\n", token.token))
             }
-            Self::List(Listed { admin }) => {
-                admin.print("/admin/tokens", |response| table(response, "tokens", &TOKEN_COLUMNS))
-            }
-            Self::Revoke(RevokeToken { id, admin }) => {
+            Self::List(admin) => admin.print("/admin/tokens", |response| table(response, "tokens", &TOKEN_COLUMNS)),
+            Self::Revoke { id, admin } => {
                 // Request paths are logged, so send only the id if the user passed a whole token.
                 let id = BearerToken::parse(id.trim()).map_or(id, |token| token.id().to_owned());
                 admin.request(Method::DELETE, &format!("/admin/tokens/{}", escaped(id.as_bytes())), None)

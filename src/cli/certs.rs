@@ -34,7 +34,23 @@ const CLIENTS_DIRECTORY: &str = "clients";
 #[derive(Subcommand)]
 pub(super) enum CertsCommand {
     Issue(Issue),
-    Http(Http),
+    /// Issue an HTTPS server certificate for a node
+    ///
+    /// Writes DIR/NODE/http.pem and http-key.pem, for the settings tls.http_certificate and tls.http_key. Clients must
+    /// trust DIR/ca.pem. A running node reloads the files without a restart.
+    Http {
+        /// Cluster directory, containing ca.pem and ca-key.pem
+        #[arg(long, value_name = "DIR")]
+        dir: PathBuf,
+        /// Node name
+        #[arg(long, value_name = "NAME")]
+        node: String,
+        /// Host names and IP addresses that clients use to reach the node
+        #[arg(long, value_name = "HOST,...", required = true, value_delimiter = ',')]
+        hosts: Vec<String>,
+        #[command(flatten)]
+        format: OutputFormat,
+    },
     Client(IssueClient),
     /// List the client certificates that have been used or registered
     List {
@@ -56,25 +72,6 @@ pub(super) enum CertsCommand {
         #[command(flatten)]
         admin: AdminArgs,
     },
-}
-
-/// Issue an HTTPS server certificate for a node
-///
-/// Writes DIR/NODE/http.pem and http-key.pem, for the settings tls.http_certificate and tls.http_key. Clients must
-/// trust DIR/ca.pem. A running node reloads the files without a restart.
-#[derive(clap::Args)]
-pub(super) struct Http {
-    /// Cluster directory, containing ca.pem and ca-key.pem
-    #[arg(long, value_name = "DIR")]
-    dir: PathBuf,
-    /// Node name
-    #[arg(long, value_name = "NAME")]
-    node: String,
-    /// Host names and IP addresses that clients use to reach the node
-    #[arg(long, value_name = "HOST,...", required = true, value_delimiter = ',')]
-    hosts: Vec<String>,
-    #[command(flatten)]
-    format: OutputFormat,
 }
 
 /// Issue a client certificate for a user
@@ -127,7 +124,7 @@ impl CertsCommand {
     pub(super) fn run(self) -> Result<()> {
         match self {
             Self::Issue(issue) => issue.run(),
-            Self::Http(Http { dir, node, hosts, format }) => {
+            Self::Http { dir, node, hosts, format } => {
                 check_name("node", &node)?;
                 let is_host =
                     |host: &str| host.parse::<IpAddr>().is_ok() || (host != "*" && host.parse::<HostPattern>().is_ok());

@@ -65,18 +65,8 @@ pub(crate) struct Apply {
     change: ChangeArgs,
 }
 
-/// Undo the layout change in progress
-///
-/// The partitions return to the nodes that still serve their reads, so no data has to move. New nodes that are down are
-/// declared dead. A change is final once all its data has moved, and so is declaring a node dead.
 #[derive(clap::Args)]
-pub(crate) struct Revert {
-    #[command(flatten)]
-    change: ChangeArgs,
-}
-
-#[derive(clap::Args)]
-struct ChangeArgs {
+pub(crate) struct ChangeArgs {
     /// Show the progress until all data has moved. Interrupting the command does not stop the change; run `apply --wait`
     /// to continue waiting
     #[arg(long)]
@@ -325,22 +315,18 @@ impl Apply {
     }
 }
 
-impl Revert {
-    pub(super) fn run(self) -> Result<()> {
-        let Self { change } = self;
-        if change.force {
-            change.confirm_force()?;
-        }
-        let response: Applied = change.admin.request(Method::POST, &change.path("revert"), Some(String::new()))?;
-        warn_if_blocked(&response);
-        let version = response.layout_version;
-        if change.wait {
-            change.wait_for_version(version, Instant::now())?;
-        }
-        let state =
-            if change.wait { "it is complete" } else { "follow its progress with `dunlin cluster apply --wait`" };
-        change.admin.show(&response, &format!("layout {version} reverts the change; {state}\n"))
+pub(super) fn revert(change: &ChangeArgs) -> Result<()> {
+    if change.force {
+        change.confirm_force()?;
     }
+    let response: Applied = change.admin.request(Method::POST, &change.path("revert"), Some(String::new()))?;
+    warn_if_blocked(&response);
+    let version = response.layout_version;
+    if change.wait {
+        change.wait_for_version(version, Instant::now())?;
+    }
+    let state = if change.wait { "it is complete" } else { "follow its progress with `dunlin cluster apply --wait`" };
+    change.admin.show(&response, &format!("layout {version} reverts the change; {state}\n"))
 }
 
 impl ChangeArgs {

@@ -1,6 +1,9 @@
 //! The `dunlin cluster` subcommands that stage and monitor layout changes.
 
+use super::sharding::ShardingFile;
 use super::show_plan::{plan_table, staged_table};
+use super::stage_shards::Members;
+use crate::process::exit::usage;
 use crate::process::table::columns;
 use crate::remote::admin::AdminArgs;
 use anyhow::Result;
@@ -8,212 +11,135 @@ use dunlin_api::{Blocked, ChangeRequest, LayoutReport, Staged, Transfers, Upgrad
 use dunlin_client::Method;
 use dunlin_core::control::TransferMode;
 use dunlin_model::ring::ChangePlan;
+use std::path::PathBuf;
 
-/// Stage adding a member to the layout, so that it stores data
-#[derive(clap::Args)]
-pub(crate) struct Join {
-    /// Name or id of the member, as shown by `dunlin cluster status`
-    node: String,
-    /// Failure domain, such as a rack or region [default: the node's own setting]
-    #[arg(long)]
-    zone: Option<String>,
-    /// Share of the data relative to other nodes [default: the node's own setting]
-    #[arg(long)]
-    capacity: Option<u32>,
-    #[command(flatten)]
-    admin: AdminArgs,
+#[derive(clap::Subcommand)]
+pub(crate) enum StageCommand {
+    /// Stage adding a member to the layout, so that it stores data
+    Join {
+        /// Name or id of the member, as shown by `dunlin cluster status`
+        node: String,
+        /// Failure domain, such as a rack or region [default: the node's own setting]
+        #[arg(long)]
+        zone: Option<String>,
+        /// Share of the data relative to other nodes [default: the node's own setting]
+        #[arg(long)]
+        capacity: Option<u32>,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Stage removing a node from the layout
+    Leave {
+        /// Name or id of the node
+        node: String,
+        /// Declare the node permanently dead: the change does not wait for it, and data that only it holds is lost
+        #[arg(long)]
+        dead: bool,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Stage replacing a node with another member
+    Replace {
+        /// Name or id of the node to remove
+        node: String,
+        /// Name or id of the member that replaces it
+        by: String,
+        /// Declare the old node permanently dead: the change does not wait for it, and data that only it holds is lost
+        #[arg(long)]
+        dead: bool,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Stage a change to a node's share of the data
+    Weight {
+        /// Name or id of the node
+        node: String,
+        /// Share of the data relative to other nodes (at least 1)
+        capacity: u32,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Stage a change to a node's zone
+    Zone {
+        /// Name or id of the node
+        node: String,
+        /// Failure domain, such as a rack or region
+        zone: String,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Stage a change to the replication factor
+    Replicas {
+        /// Number of replicas of each key (N)
+        replicas: usize,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Stage the static shards of a sharding file
+    ///
+    /// The file describes the whole cluster: running members at new addresses are added, and nodes that it omits are
+    /// removed. `apply --sharding FILE` stages and applies it in one step.
+    Shards {
+        /// TOML file with one [[shard]] table per shard
+        file: PathBuf,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
 }
 
-/// Stage removing a node from the layout
-#[derive(clap::Args)]
-pub(crate) struct Leave {
-    /// Name or id of the node
-    node: String,
-    /// Declare the node permanently dead: the change does not wait for it, and data that only it holds is lost
-    #[arg(long)]
-    dead: bool,
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
-/// Stage replacing a node with another member
-#[derive(clap::Args)]
-pub(crate) struct Replace {
-    /// Name or id of the node to remove
-    node: String,
-    /// Name or id of the member that replaces it
-    by: String,
-    /// Declare the old node permanently dead: the change does not wait for it, and data that only it holds is lost
-    #[arg(long)]
-    dead: bool,
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
-/// Stage a change to a node's share of the data
-#[derive(clap::Args)]
-pub(crate) struct Weight {
-    /// Name or id of the node
-    node: String,
-    /// Share of the data relative to other nodes (at least 1)
-    capacity: u32,
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
-/// Stage a change to a node's zone
-#[derive(clap::Args)]
-pub(crate) struct Zone {
-    /// Name or id of the node
-    node: String,
-    /// Failure domain, such as a rack or region
-    zone: String,
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
-/// Stage a change to the replication factor
-#[derive(clap::Args)]
-pub(crate) struct Replicas {
-    /// Number of replicas of each key (N)
-    replicas: usize,
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
-/// Preview the staged changes: data movement, balance and fault tolerance
-#[derive(clap::Args)]
-pub(crate) struct ShowPlan {
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
-/// Discard the staged changes
-#[derive(clap::Args)]
-pub(crate) struct Abort {
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
-/// Pause bootstrap transfers in the whole cluster
-///
-/// This affects new, moved and corrupt replicas. Client requests are still served.
-#[derive(clap::Args)]
-pub(crate) struct Pause {
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
-/// Resume bootstrap transfers
-#[derive(clap::Args)]
-pub(crate) struct Resume {
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
-/// Show the active layouts, each node's progress, and the staged changes
-#[derive(clap::Args)]
-pub(crate) struct ShowLayout {
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
-/// Finish a rolling upgrade by raising the cluster version
-///
-/// Run it once all nodes have the new binary and you no longer want to return to the old one. It enables the new
-/// message and file formats, and cannot be undone. It changes nothing while a node is down or has an older binary.
-#[derive(clap::Args)]
-pub(crate) struct Upgrade {
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
-impl Upgrade {
+impl StageCommand {
     pub(super) fn run(self) -> Result<()> {
-        let upgraded @ Upgraded { previous, cluster_version } =
-            self.admin.request(Method::POST, "/admin/upgrade", None)?;
-        let text = if previous == cluster_version {
-            format!("the cluster version is already {cluster_version}, and no node supports a higher one\n")
-        } else {
-            format!("raised the cluster version from {previous} to {cluster_version}\n")
-        };
-        self.admin.show(&upgraded, &text)
+        match self {
+            Self::Join { node, zone, capacity, admin } => stage(&admin, &ChangeRequest::Join { node, zone, capacity }),
+            Self::Leave { node, dead, admin } => stage(&admin, &ChangeRequest::Leave { node, dead }),
+            Self::Replace { node, by, dead, admin } => stage(&admin, &ChangeRequest::Replace { node, by, dead }),
+            Self::Weight { node, capacity, admin } => stage(&admin, &ChangeRequest::Weight { node, capacity }),
+            Self::Zone { node, zone, admin } => stage(&admin, &ChangeRequest::Zone { node, zone }),
+            Self::Replicas { replicas, admin } => stage(&admin, &ChangeRequest::Replicas { replicas }),
+            Self::Shards { file, admin } => {
+                let file = ShardingFile::load(&file).map_err(usage)?;
+                stage(&admin, &Members::fetch(&admin)?.request(&file)?)
+            }
+        }
     }
 }
 
-impl Join {
-    pub(super) fn run(self) -> Result<()> {
-        let Self { node, zone, capacity, admin } = self;
-        stage(&admin, &ChangeRequest::Join { node, zone, capacity })
-    }
+pub(super) fn upgrade(admin: &AdminArgs) -> Result<()> {
+    let upgraded @ Upgraded { previous, cluster_version } = admin.request(Method::POST, "/admin/upgrade", None)?;
+    let text = if previous == cluster_version {
+        format!("the cluster version is already {cluster_version}, and no node supports a higher one\n")
+    } else {
+        format!("raised the cluster version from {previous} to {cluster_version}\n")
+    };
+    admin.show(&upgraded, &text)
 }
 
-impl Leave {
-    pub(super) fn run(self) -> Result<()> {
-        stage(&self.admin, &ChangeRequest::Leave { node: self.node, dead: self.dead })
-    }
+pub(super) fn show_plan(admin: &AdminArgs) -> Result<()> {
+    let plan: ChangePlan = admin.request(Method::GET, "/admin/layout/plan", None)?;
+    admin.show(&plan, &plan_table(&plan))
 }
 
-impl Replace {
-    pub(super) fn run(self) -> Result<()> {
-        stage(&self.admin, &ChangeRequest::Replace { node: self.node, by: self.by, dead: self.dead })
-    }
+pub(super) fn abort(admin: &AdminArgs) -> Result<()> {
+    let response: Staged = admin.request(Method::DELETE, "/admin/layout/changes", None)?;
+    admin.show(&response, "discarded the staged changes\n")
 }
 
-impl Weight {
-    pub(super) fn run(self) -> Result<()> {
-        stage(&self.admin, &ChangeRequest::Weight { node: self.node, capacity: self.capacity })
-    }
+pub(super) fn pause(admin: &AdminArgs) -> Result<()> {
+    let response: Transfers = admin.request(Method::POST, "/admin/layout/pause", Some(String::new()))?;
+    admin.show(&response, "transfers paused; continue with `dunlin cluster resume`\n")
 }
 
-impl Zone {
-    pub(super) fn run(self) -> Result<()> {
-        stage(&self.admin, &ChangeRequest::Zone { node: self.node, zone: self.zone })
-    }
+pub(super) fn resume(admin: &AdminArgs) -> Result<()> {
+    let response: Transfers = admin.request(Method::POST, "/admin/layout/resume", Some(String::new()))?;
+    admin.show(&response, "transfers resumed\n")
 }
 
-impl Replicas {
-    pub(super) fn run(self) -> Result<()> {
-        stage(&self.admin, &ChangeRequest::Replicas { replicas: self.replicas })
-    }
+pub(super) fn show_layout(admin: &AdminArgs) -> Result<()> {
+    let report = report(admin)?;
+    admin.show(&report, &layout_table(&report))
 }
 
-impl ShowPlan {
-    pub(super) fn run(self) -> Result<()> {
-        let plan: ChangePlan = self.admin.request(Method::GET, "/admin/layout/plan", None)?;
-        self.admin.show(&plan, &plan_table(&plan))
-    }
-}
-
-impl Abort {
-    pub(super) fn run(self) -> Result<()> {
-        let response: Staged = self.admin.request(Method::DELETE, "/admin/layout/changes", None)?;
-        self.admin.show(&response, "discarded the staged changes\n")
-    }
-}
-
-impl Pause {
-    pub(super) fn run(self) -> Result<()> {
-        let response: Transfers = self.admin.request(Method::POST, "/admin/layout/pause", Some(String::new()))?;
-        self.admin.show(&response, "transfers paused; continue with `dunlin cluster resume`\n")
-    }
-}
-
-impl Resume {
-    pub(super) fn run(self) -> Result<()> {
-        let response: Transfers = self.admin.request(Method::POST, "/admin/layout/resume", Some(String::new()))?;
-        self.admin.show(&response, "transfers resumed\n")
-    }
-}
-
-impl ShowLayout {
-    pub(super) fn run(self) -> Result<()> {
-        let report = report(&self.admin)?;
-        self.admin.show(&report, &layout_table(&report))
-    }
-}
-
-pub(super) fn stage(admin: &AdminArgs, request: &ChangeRequest) -> Result<()> {
+fn stage(admin: &AdminArgs, request: &ChangeRequest) -> Result<()> {
     let body = serde_json::to_string(request)?;
     let _: Staged = admin.request(Method::POST, "/admin/layout/changes", Some(body))?;
     let report = report(admin)?;

@@ -16,6 +16,7 @@ mod show;
 mod show_plan;
 mod stage_shards;
 
+use crate::remote::admin::AdminArgs;
 use anyhow::Result;
 use clap::Subcommand;
 
@@ -39,22 +40,32 @@ pub(super) enum ClusterCommand {
     Invite(invite::Invite),
     Status(show::Status),
     Ring(show::Ring),
-    Join(change::Join),
-    Leave(change::Leave),
-    Replace(change::Replace),
-    Weight(change::Weight),
-    Zone(change::Zone),
-    Replicas(change::Replicas),
-    Shards(stage_shards::Shards),
-    Plan(change::ShowPlan),
+    #[command(flatten)]
+    Stage(change::StageCommand),
+    /// Preview the staged changes: data movement, balance and fault tolerance
+    Plan(AdminArgs),
     Apply(apply::Apply),
-    Revert(apply::Revert),
-    Abort(change::Abort),
-    Pause(change::Pause),
-    Resume(change::Resume),
-    Layout(change::ShowLayout),
+    /// Undo the layout change in progress
+    ///
+    /// The partitions return to the nodes that still serve their reads, so no data has to move. New nodes that are down are
+    /// declared dead. A change is final once all its data has moved, and so is declaring a node dead.
+    Revert(apply::ChangeArgs),
+    /// Discard the staged changes
+    Abort(AdminArgs),
+    /// Pause bootstrap transfers in the whole cluster
+    ///
+    /// This affects new, moved and corrupt replicas. Client requests are still served.
+    Pause(AdminArgs),
+    /// Resume bootstrap transfers
+    Resume(AdminArgs),
+    /// Show the active layouts, each node's progress, and the staged changes
+    Layout(AdminArgs),
     Recover(recover::Recover),
-    Upgrade(change::Upgrade),
+    /// Finish a rolling upgrade by raising the cluster version
+    ///
+    /// Run it once all nodes have the new binary and you no longer want to return to the old one. It enables the new
+    /// message and file formats, and cannot be undone. It changes nothing while a node is down or has an older binary.
+    Upgrade(AdminArgs),
     #[command(flatten)]
     Admission(admission::AdmissionCommand),
 }
@@ -66,22 +77,16 @@ impl ClusterCommand {
             Self::Invite(invite) => invite.run(),
             Self::Status(status) => status.run(),
             Self::Ring(ring) => ring.run(),
-            Self::Join(join) => join.run(),
-            Self::Leave(leave) => leave.run(),
-            Self::Replace(replace) => replace.run(),
-            Self::Weight(weight) => weight.run(),
-            Self::Zone(zone) => zone.run(),
-            Self::Replicas(replicas) => replicas.run(),
-            Self::Shards(shards) => shards.run(),
-            Self::Plan(plan) => plan.run(),
+            Self::Stage(command) => command.run(),
+            Self::Plan(admin) => change::show_plan(&admin),
             Self::Apply(apply) => apply.run(),
-            Self::Revert(revert) => revert.run(),
-            Self::Abort(abort) => abort.run(),
-            Self::Pause(pause) => pause.run(),
-            Self::Resume(resume) => resume.run(),
-            Self::Layout(layout) => layout.run(),
+            Self::Revert(change) => apply::revert(&change),
+            Self::Abort(admin) => change::abort(&admin),
+            Self::Pause(admin) => change::pause(&admin),
+            Self::Resume(admin) => change::resume(&admin),
+            Self::Layout(admin) => change::show_layout(&admin),
             Self::Recover(recover) => recover.run(),
-            Self::Upgrade(upgrade) => upgrade.run(),
+            Self::Upgrade(admin) => change::upgrade(&admin),
             Self::Admission(command) => command.run(),
         }
     }

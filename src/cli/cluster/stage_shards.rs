@@ -1,37 +1,15 @@
-//! `dunlin cluster shards`: stages the static shards of a sharding file.
+//! Builds the request that stages the static shards of a sharding file.
 
-use super::change::stage;
 use super::sharding::{ShardNode, ShardingFile, normalized};
-use crate::process::exit::usage;
 use crate::remote::admin::AdminArgs;
 use anyhow::{Result, anyhow};
 use dunlin_api::{ChangeRequest, ClusterStatus, MemberState, MemberStatus, ShardRequest};
 use dunlin_client::Method;
 use dunlin_model::base::NodeId;
 use dunlin_model::ring::ReplicaGroup;
-use std::path::PathBuf;
-
-/// Stage the static shards of a sharding file
-///
-/// The file describes the whole cluster: running members at new addresses are added, and nodes that it omits are
-/// removed. `apply --sharding FILE` stages and applies it in one step.
-#[derive(clap::Args)]
-pub(crate) struct Shards {
-    /// TOML file with one [[shard]] table per shard
-    file: PathBuf,
-    #[command(flatten)]
-    admin: AdminArgs,
-}
 
 /// Maps HTTP addresses to nodes.
 pub(super) struct Members(Vec<MemberStatus>);
-
-impl Shards {
-    pub(super) fn run(self) -> Result<()> {
-        let file = ShardingFile::load(&self.file).map_err(usage)?;
-        stage(&self.admin, &Members::fetch(&self.admin)?.request(&file)?)
-    }
-}
 
 impl Members {
     pub(super) fn fetch(admin: &AdminArgs) -> Result<Self> {
