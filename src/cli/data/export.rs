@@ -2,7 +2,7 @@
 
 use super::entry::{key_bytes, show_text};
 use super::exporter::{ClearText, ExportError, Exporter, ReadQuorum};
-use super::kv::{Exit, Output};
+use super::kv::Output;
 use super::namespaces::{self, NAMESPACES_FIELD, Namespace};
 use super::pages::{Pages, RangeArgs, ResultArgs};
 use super::session::{ClusterArgs, Session};
@@ -10,7 +10,7 @@ use crate::process::escape;
 use crate::process::terminal::value_field;
 use clap::Args;
 use dunlin_api::{Folder, text_or_base64};
-use dunlin_client::{Listed, Query, skipped_warning};
+use dunlin_client::{Listed, Query, QueryPage, skipped_warning};
 use dunlin_model::base::PrefixMap;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -63,8 +63,8 @@ pub(crate) struct ExportArgs {
     clear_text: ClearText,
 }
 
-/// Prints the keys in the range. Returns `Err` only if writing the output fails.
-pub(super) async fn list(args: &ListArgs, output: Output<'_>) -> io::Result<Exit> {
+/// Prints the keys in the range.
+pub(super) async fn list(args: &ListArgs, output: Output<'_>) -> io::Result<()> {
     let format = if args.json {
         ItemFormat::Json
     } else if args.values {
@@ -91,20 +91,12 @@ async fn print_largest(
     count: usize,
     query: Query,
     parameters: &[(&str, &str)],
-    mut output: Output<'_>,
-) -> io::Result<Exit> {
-    let session = match args.cluster.session() {
-        Ok(session) => session,
-        Err(error) => return failed(&mut output, error),
-    };
+    output: Output<'_>,
+) -> io::Result<()> {
+    let session = args.cluster.session().map_err(io::Error::other)?;
     let mut pages = Pages::of_query(&session, query, parameters);
     let mut largest = BTreeMap::new();
-    loop {
-        let items = match pages.next_page(usize::MAX).await {
-            Ok(Some(page)) => page.items,
-            Ok(None) => break,
-            Err(error) => return failed(&mut output, error),
-        };
+    while let Some(QueryPage { items, .. }) = pages.next_page(usize::MAX).await.map_err(io::Error::other)? {
         largest.extend(
             items.into_iter().filter_map(|Listed { key, item }| Some(((Reverse(item.as_ref()?.size), key), item))),
         );
@@ -116,7 +108,7 @@ async fn print_largest(
         let line = if args.json { json!(item).to_string() } else { format!("{}\t{size}", escape::field(&key)) };
         writeln!(output.stdout, "{line}")?;
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Prints the keys and folders of all pages, or their number.
@@ -126,29 +118,22 @@ pub(super) async fn print_listing(
     result: &ResultArgs,
     parameters: &[(&str, &str)],
     format: ItemFormat,
-    mut output: Output<'_>,
-) -> io::Result<Exit> {
-    let session = match cluster.session() {
-        Ok(session) => session,
-        Err(error) => return failed(&mut output, error),
-    };
+    output: Output<'_>,
+) -> io::Result<()> {
+    let session = cluster.session().map_err(io::Error::other)?;
     if result.is_count() {
         query = query.count_only();
     }
     let mut pages = Pages::of_query(&session, result.apply(query), parameters);
     let mut count = 0;
     let mut skipped = 0;
-    loop {
-        let page = match pages.next_page(usize::MAX).await {
-            Ok(Some(page)) => page,
-            Ok(None) => break,
-            Err(error) => return failed(&mut output, error),
-        };
+    while let Some(page) = pages.next_page(usize::MAX).await.map_err(io::Error::other)? {
         count += page.count;
         skipped += page.skipped;
         for listed in &page.items {
             if format == ItemFormat::ExactKey && listed.key.contains(&0) {
-                return failed(&mut output, format!("{} contains a NUL byte; use --json", escape::field(&listed.key)));
+                let key = escape::field(&listed.key);
+                return Err(io::Error::other(format!("{key} contains a NUL byte; use --json")));
             }
             write_item(output.stdout, listed, format)?;
         }
@@ -161,7 +146,7 @@ pub(super) async fn print_listing(
     if skipped > 0 {
         writeln!(output.stderr, "warning: {}", skipped_warning(skipped))?;
     }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// How an item of a listing is printed.
@@ -188,16 +173,11 @@ fn write_item(stdout: &mut dyn Write, Listed { key, item }: &Listed, format: Ite
     writeln!(stdout, "{line}")
 }
 
-/// Prints the keys in the range with their values. Returns `Err` only if writing the output fails.
-pub(super) async fn export(args: &ExportArgs, mut output: Output<'_>) -> io::Result<Exit> {
-    let session = match args.cluster.session() {
-        Ok(session) => session,
-        Err(error) => return failed(&mut output, error),
-    };
-    let namespaces = match prepare_export(args, &session).await {
-        Ok(namespaces) => PrefixMap::new(namespaces.into_iter().map(|namespace| (namespace.prefix.clone(), namespace))),
-        Err(error) => return failed(&mut output, error),
-    };
+/// Prints the keys in the range with their values.
+pub(super) async fn export(args: &ExportArgs, output: Output<'_>) -> io::Result<()> {
+    let session = args.cluster.session().map_err(io::Error::other)?;
+    let namespaces = prepare_export(args, &session).await.map_err(io::Error::other)?;
+    let namespaces = PrefixMap::new(namespaces.into_iter().map(|namespace| (namespace.prefix.clone(), namespace)));
     let mut is_first = true;
     let mut write_line = |line: &Value| {
         let mut line = line.clone();
@@ -219,11 +199,11 @@ pub(super) async fn export(args: &ExportArgs, mut output: Output<'_>) -> io::Res
     let exported = Exporter::new(&session, &args.quorum, &mut write_line).run(&args.range).await;
     output.stdout.flush()?;
     match exported {
-        Ok(0) => Ok(Exit::Done),
-        Ok(keys) => failed(&mut output, format!("all keys were exported, but {keys} have an incomplete value")),
+        Ok(0) => Ok(()),
+        Ok(keys) => Err(io::Error::other(format!("all keys were exported, but {keys} have an incomplete value"))),
         Err(ExportError::Output(error)) => Err(error),
-        Err(error) if is_first => failed(&mut output, error),
-        Err(error) => failed(&mut output, format!("{error}; to resume, pass the last exported key to --start")),
+        Err(error) if is_first => Err(io::Error::other(error)),
+        Err(error) => Err(io::Error::other(format!("{error}; to resume, pass the last exported key to --start"))),
     }
 }
 
@@ -237,10 +217,4 @@ async fn prepare_export(args: &ExportArgs, session: &Session) -> anyhow::Result<
     let mut namespaces = namespaces::readable(session).await?;
     namespaces.retain(|namespace| args.range.overlaps(namespace.prefix.as_bytes()));
     Ok(namespaces)
-}
-
-/// Prints an error and returns the exit status for it.
-pub(super) fn failed(output: &mut Output<'_>, error: impl std::fmt::Display) -> io::Result<Exit> {
-    writeln!(output.stderr, "dunlin: {}", escape::line(error.to_string()))?;
-    Ok(Exit::Failed)
 }

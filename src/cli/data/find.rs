@@ -1,7 +1,7 @@
 //! `dunlin find`.
 
 use super::export::{ItemFormat, print_listing};
-use super::kv::{Exit, Output};
+use super::kv::Output;
 use super::pages::{BoundArgs, ResultArgs};
 use super::session::ClusterArgs;
 use clap::{ArgGroup, Args};
@@ -78,8 +78,8 @@ impl QueryArgs {
     }
 }
 
-/// Prints the matching keys. Returns `Err` only if writing the output fails.
-pub(super) async fn find(args: &FindArgs, output: Output<'_>) -> io::Result<Exit> {
+/// Prints the matching keys.
+pub(super) async fn find(args: &FindArgs, output: Output<'_>) -> io::Result<()> {
     let mut query = args.query.query(b"");
     let mut format = if args.null { ItemFormat::ExactKey } else { ItemFormat::Key };
     if args.values || args.json {

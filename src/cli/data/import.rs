@@ -2,7 +2,6 @@
 
 use super::batch::{Batch, MAX_CONCURRENT_BATCHES, WriteKind, WriteKinds};
 use super::entry::{Content, Entry, Line, Part, line_of, parse_json};
-use super::export::failed;
 use super::input::open::{InputArgs, Records};
 use super::input::record::{Location, NewValue, Record};
 use super::kv::{Exit, Output};
@@ -126,16 +125,10 @@ struct Importer<'a> {
     stderr: &'a mut dyn Write,
 }
 
-/// Runs the command. Returns `Err` only if writing the output fails.
-pub(super) async fn import(args: &ImportArgs, mut output: Output<'_>) -> io::Result<Exit> {
-    let records = match args.input.open() {
-        Ok(records) => records,
-        Err(error) => return failed(&mut output, error),
-    };
-    let session = match args.cluster.session() {
-        Ok(session) => Arc::new(session),
-        Err(error) => return failed(&mut output, error),
-    };
+/// Runs the command. Returns `Err` if the import cannot start, or if writing the output fails.
+pub(super) async fn import(args: &ImportArgs, output: Output<'_>) -> io::Result<Exit> {
+    let records = args.input.open().map_err(io::Error::other)?;
+    let session = Arc::new(args.cluster.session().map_err(io::Error::other)?);
     let mut importer =
         Importer { ignores_namespaces: args.ignore_namespaces, ..Importer::new(&session, output.stderr)? };
     importer.add_all(records).await?;

@@ -35,13 +35,13 @@ const MAX_POSTED_BYTES: usize = 128 << 20;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
     /// Status 0: success.
-    Done,
+    Done = 0,
     /// Status 1: the key has no value.
-    NotFound,
+    NotFound = 1,
     /// Status 2: the key has siblings. No value was printed.
-    Siblings,
+    Siblings = 2,
     /// Status 3: any other failure.
-    Failed,
+    Failed = 3,
 }
 
 /// Arguments shared by the single-key commands.
@@ -224,12 +224,7 @@ pub struct Output<'a> {
 impl Exit {
     /// Returns the numeric exit status.
     pub fn code(self) -> u8 {
-        match self {
-            Exit::Done => 0,
-            Exit::NotFound => 1,
-            Exit::Siblings => 2,
-            Exit::Failed => 3,
-        }
+        self as u8
     }
 }
 
@@ -299,7 +294,7 @@ pub(super) async fn post(args: &PostArgs, input: &mut dyn Read, output: Output<'
     match async { target.nodes()?.send(target.with_options(request)).await }.await {
         Ok(response) if response.status.is_success() && !target.json => {
             let key = response.generated_key().map_err(io::Error::other)?;
-            ignore_broken_pipe(writeln!(output.stdout, "{}", escape::field(&key))).map(|()| Exit::Done)
+            ignore_broken_pipe(writeln!(output.stdout, "{}", escape::field(&key)))
         }
         response => target.report(response, output),
     }
@@ -364,7 +359,7 @@ async fn print_value(
     while let Some(bytes) = next_bytes(&mut body).await? {
         let written = if target.json { value.write_all(&bytes) } else { output.stdout.write_all(&bytes) };
         if written.is_err() {
-            return ignore_broken_pipe(written).map(|()| Exit::Done);
+            return ignore_broken_pipe(written);
         }
     }
     target.report(Ok(Response { body: value.into(), ..response }), output)
@@ -402,7 +397,7 @@ fn print_without_value(response: &Response, fields: [(&str, Value); 2], stdout: 
     let mut printed = as_json(response).as_object().cloned().unwrap_or_default();
     printed.remove("value");
     printed.extend(fields.map(|(name, value)| (name.to_owned(), value)));
-    ignore_broken_pipe(writeln!(stdout, "{}", Value::Object(printed))).map(|()| Exit::Done)
+    ignore_broken_pipe(writeln!(stdout, "{}", Value::Object(printed)))
 }
 
 /// Deletes a key or a prefix. Returns `Err` if writing the output fails, or if the prefix was not deleted completely.
@@ -413,7 +408,7 @@ pub async fn delete(args: &DeleteArgs, output: Output<'_>) -> io::Result<Exit> {
         let (field, verb) = if args.dry_run { ("would_delete", "would delete") } else { ("deleted", "deleted") };
         let line =
             if target.json { json!({field: count}).to_string() } else { format!("{verb} {}", prefix::keys(count)) };
-        return ignore_broken_pipe(writeln!(output.stdout, "{line}")).map(|()| Exit::Done);
+        return ignore_broken_pipe(writeln!(output.stdout, "{line}"));
     }
     let request = target.with_options(Request::delete(args.key.as_deref().unwrap_or_default().as_bytes()));
     target
@@ -515,8 +510,7 @@ fn finish(response: Result<Response, ClientError>, output: Output<'_>) -> io::Re
         }
     };
     if response.status.is_success() {
-        ignore_broken_pipe(stdout.write_all(&response.body).and_then(|()| stdout.flush()))?;
-        return Ok(Exit::Done);
+        return ignore_broken_pipe(stdout.write_all(&response.body).and_then(|()| stdout.flush()));
     }
     let ProblemDetails { title, detail, siblings, .. } = response.problem().unwrap_or_default();
     let _ = writeln!(stderr, "dunlin: {}: {title}: {}", response.status.as_u16(), escape::line(detail));
@@ -533,10 +527,10 @@ fn finish(response: Result<Response, ClientError>, output: Output<'_>) -> io::Re
 }
 
 /// Treats a closed pipe, as in `dunlin get | head`, as success.
-fn ignore_broken_pipe(written: io::Result<()>) -> io::Result<()> {
+pub(super) fn ignore_broken_pipe(written: io::Result<()>) -> io::Result<Exit> {
     match written {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        written => written,
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Exit::Done),
+        written => written.map(|()| Exit::Done),
     }
 }
 

@@ -28,87 +28,74 @@ use kv::{DeleteArgs, Destination, Exit, GetArgs, Output, PutArgs};
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
+/// How a command writes to standard output.
+#[derive(Clone, Copy)]
+enum Stdout {
+    Escaped,
+    /// A pipe or file receives the exact bytes. They are still escaped on a terminal.
+    Exact,
+}
+
 /// Runs `dunlin put`.
 pub(super) fn put(args: &PutArgs) -> ExitCode {
-    let (mut stdout, mut stderr) = streams();
-    let output = Output { stdout: &mut stdout, stderr: &mut stderr };
-    run(async { kv::put(args, &mut io::stdin(), output).await })
+    run(Stdout::Escaped, async |output| kv::put(args, &mut io::stdin(), output).await)
 }
 
 /// Runs `dunlin post`.
 pub(super) fn post(args: &kv::PostArgs) -> ExitCode {
-    let (mut stdout, mut stderr) = streams();
-    run(kv::post(args, &mut io::stdin(), Output { stdout: &mut stdout, stderr: &mut stderr }))
+    run(Stdout::Escaped, async |output| kv::post(args, &mut io::stdin(), output).await)
 }
 
 /// Runs `dunlin patch`.
 pub(super) fn patch(args: &kv::PatchArgs) -> ExitCode {
-    let (mut escaped, mut stderr) = streams();
-    let stdout: &mut dyn Write = if escaped.0.is_terminal() { &mut escaped } else { &mut escaped.0 };
-    run(kv::patch(args, &mut io::stdin(), Output { stdout, stderr: &mut stderr }))
+    run(Stdout::Exact, async |output| kv::patch(args, &mut io::stdin(), output).await)
 }
 
 /// Runs `dunlin get`.
 pub(super) fn get(args: &GetArgs) -> ExitCode {
-    let (mut escaped, mut stderr) = streams();
-    let destination = if escaped.0.is_terminal() { Destination::Terminal } else { Destination::Redirected };
-    // A pipe or file receives the exact value.
-    let stdout: &mut dyn Write =
-        if args.target.json || escaped.0.is_terminal() { &mut escaped } else { &mut escaped.0 };
-    run(kv::get(args, destination, Output { stdout, stderr: &mut stderr }))
+    let destination = if io::stdout().is_terminal() { Destination::Terminal } else { Destination::Redirected };
+    let stdout = if args.target.json { Stdout::Escaped } else { Stdout::Exact };
+    run(stdout, async |output| kv::get(args, destination, output).await)
 }
 
 /// Runs `dunlin delete`.
 pub(super) fn delete(args: &DeleteArgs) -> ExitCode {
-    let (mut stdout, mut stderr) = streams();
-    run(kv::delete(args, Output { stdout: &mut stdout, stderr: &mut stderr }))
+    run(Stdout::Escaped, async |output| kv::delete(args, output).await)
 }
 
 /// Runs `dunlin list`.
 pub(super) fn list(args: &ListArgs) -> ExitCode {
-    let (mut escaped, mut stderr) = streams();
-    let stdout: &mut dyn Write = if args.null && !escaped.0.is_terminal() { &mut escaped.0 } else { &mut escaped };
-    run(async { ignore_broken_pipe(export::list(args, Output { stdout, stderr: &mut stderr }).await) })
+    let stdout = if args.null { Stdout::Exact } else { Stdout::Escaped };
+    run(stdout, async |output| kv::ignore_broken_pipe(export::list(args, output).await))
 }
 
 /// Runs `dunlin find`.
 pub(super) fn find(args: &find::FindArgs) -> ExitCode {
-    let (mut escaped, mut stderr) = streams();
-    let stdout: &mut dyn Write = if args.null && !escaped.0.is_terminal() { &mut escaped.0 } else { &mut escaped };
-    run(async { ignore_broken_pipe(find::find(args, Output { stdout, stderr: &mut stderr }).await) })
+    let stdout = if args.null { Stdout::Exact } else { Stdout::Escaped };
+    run(stdout, async |output| kv::ignore_broken_pipe(find::find(args, output).await))
 }
 
 /// Runs `dunlin export`.
 pub(super) fn export(args: &ExportArgs) -> ExitCode {
-    let (mut stdout, mut stderr) = streams();
-    run(async { ignore_broken_pipe(export::export(args, Output { stdout: &mut stdout, stderr: &mut stderr }).await) })
+    run(Stdout::Escaped, async |output| kv::ignore_broken_pipe(export::export(args, output).await))
 }
 
 /// Runs `dunlin import`.
 pub(super) fn import(args: &ImportArgs) -> ExitCode {
-    let (mut stdout, mut stderr) = streams();
-    let output = Output { stdout: &mut stdout, stderr: &mut stderr };
-    run(import::import(args, output))
+    run(Stdout::Escaped, async |output| import::import(args, output).await)
 }
 
-/// Treats a closed pipe, as in `dunlin list | head`, as success.
-fn ignore_broken_pipe(ended: io::Result<Exit>) -> io::Result<Exit> {
+fn run(stdout: Stdout, command: impl AsyncFnOnce(Output<'_>) -> io::Result<Exit>) -> ExitCode {
+    let mut escaped = Escaped(io::stdout());
+    let mut stderr = Escaped(io::stderr());
+    let is_exact = matches!(stdout, Stdout::Exact) && !escaped.0.is_terminal();
+    let stdout: &mut dyn Write = if is_exact { &mut escaped.0 } else { &mut escaped };
+    let ended = block_on(command(Output { stdout, stderr: &mut stderr })).and_then(|exit| exit);
     match ended {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Exit::Done),
-        ended => ended,
-    }
-}
-
-fn run(command: impl Future<Output = io::Result<Exit>>) -> ExitCode {
-    match block_on(command).and_then(|exit| exit) {
         Ok(exit) => ExitCode::from(exit.code()),
         Err(error) => {
             eprintln!("dunlin: {}", escape::line(error.to_string()));
             ExitStatus::CLIENT_FAILED.into()
         }
     }
-}
-
-fn streams() -> (Escaped<io::Stdout>, Escaped<io::Stderr>) {
-    (Escaped(io::stdout()), Escaped(io::stderr()))
 }
