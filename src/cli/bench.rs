@@ -4,6 +4,7 @@ use super::dev::LocalCluster;
 use crate::process::block_on::{block_on, cannot_start};
 use crate::process::exit::usage;
 use crate::process::optimization;
+use crate::process::paths::path_error;
 use crate::process::shutdown::Signals;
 use crate::process::stdout::print;
 use crate::remote::login::LoginArgs;
@@ -317,13 +318,11 @@ impl Output {
     }
 
     fn write(&self, report: &Report) -> Result<()> {
-        let path_error = |path: &std::path::Path, error: std::io::Error| anyhow!("{}: {error}", path.display());
         if let Some(path) = &self.json {
-            let json = serde_json::to_vec_pretty(report).map_err(|error| path_error(path, error.into()))?;
-            std::fs::write(path, json).map_err(|error| path_error(path, error))?;
+            std::fs::write(path, serde_json::to_vec_pretty(report)?).map_err(path_error(path))?;
         }
         match &self.html {
-            Some(path) => std::fs::write(path, html::page(report)).map_err(|error| path_error(path, error)),
+            Some(path) => std::fs::write(path, html::page(report)).map_err(path_error(path)),
             None => Ok(()),
         }
     }

@@ -2,7 +2,7 @@
 
 use super::cluster::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, HTTP_CERTIFICATE_FILE, HTTP_KEY_FILE, KEY_FILE, LAYOUT_FILE,
-    NODE_FILE, member_id, replace_file,
+    NODE_FILE, member_id, read, replace_file,
 };
 use crate::access::table;
 use crate::process::exit::usage;
@@ -302,8 +302,4 @@ fn save(issued: &IssuedCertificate, name: &str, certificate: &Path, key: &Path) 
     replace_file(key, &issued.key_pem)?;
     eprintln!("issued a certificate for {name}: {}, {}", certificate.display(), key.display());
     Ok(json!({"name": name, "certificate": certificate.display().to_string(), "key": key.display().to_string()}))
-}
-
-fn read(path: &Path) -> Result<String> {
-    dunlin_host::text::read_pem(path).map_err(|error| anyhow!("cannot read {}: {error}", path.display()))
 }

@@ -2,16 +2,16 @@
 
 use super::process::block_on::{block_on, cannot_start};
 use super::process::shutdown::Signals;
-use crate::process::escape::{self, Escaped};
+use crate::process::escape;
+use crate::process::stdout::print_or_break;
 use crate::process::terminal::value_field;
 use crate::remote::connection::ConnectionArgs;
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use dunlin_client::{RequestError, Watch, WatchEvent, WatchOptions};
 use serde_json::{Value, json};
 use std::ffi::OsString;
-use std::io::{self, ErrorKind, Write};
 use std::os::unix::ffi::OsStrExt;
 
 /// Print the changes of keys as they happen
@@ -68,10 +68,8 @@ impl WatchCommand {
                 continue;
             }
             let line = if self.json { json_of(event).to_string() } else { self.text_of(&event) };
-            match writeln!(Escaped(io::stdout()), "{line}") {
-                Ok(()) => {}
-                Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(()),
-                Err(error) => bail!("cannot write to standard output: {error}"),
+            if print_or_break(&format!("{line}\n"))?.is_break() {
+                return Ok(());
             }
         }
     }

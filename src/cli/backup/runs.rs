@@ -1,6 +1,7 @@
 //! A run is an archive of export lines in the order of their keys. A key without siblings was deleted.
 
 use super::archive::{ArchiveReader, ArchiveWriter};
+use crate::process::paths::with_path;
 use dunlin_api::{bytes_of, text_or_base64};
 use dunlin_store::SecretKey;
 use serde::Deserialize;
@@ -116,7 +117,7 @@ impl Run {
 
     pub(super) fn pop(&mut self) -> io::Result<Option<Record>> {
         for line in &mut self.lines {
-            let record = line.and_then(Record::parse).map_err(|error| in_file(&self.name, &error))?;
+            let record = line.and_then(Record::parse).map_err(|error| with_path(&self.name, &error))?;
             if record.key.starts_with(&self.prefix) {
                 return Ok(self.next.replace(record));
             }
@@ -177,9 +178,4 @@ impl Runs {
         }
         newest.map_or(Ok(None), Run::pop)
     }
-}
-
-/// Adds the name of a file to an error.
-pub(super) fn in_file(name: &str, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("{name}: {error}"))
 }

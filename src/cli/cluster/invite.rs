@@ -1,6 +1,6 @@
 //! `dunlin cluster invite`: creates a join ticket.
 
-use super::files::{AUTHORITY_FILE, AUTHORITY_KEY_FILE, ISSUER_FILE, LAYOUT_FILE};
+use super::files::{AUTHORITY_FILE, AUTHORITY_KEY_FILE, ISSUER_FILE, LAYOUT_FILE, read};
 use crate::process::duration::duration;
 use crate::process::exit::usage;
 use crate::process::stdout::OutputFormat;
@@ -170,8 +170,4 @@ fn members(url: &str, login: &LoginArgs, states: &[MemberState]) -> Result<Vec<M
         membership_address: addresses.membership,
     };
     Ok(states.iter().copied().flat_map(in_state).map(known).collect())
-}
-
-fn read(path: &Path) -> Result<String> {
-    dunlin_host::text::read_pem(path).map_err(|error| anyhow!("cannot read {}: {error}", path.display()))
 }

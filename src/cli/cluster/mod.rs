@@ -22,7 +22,7 @@ use clap::Subcommand;
 
 pub(super) use files::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, DATA_DIRECTORY, HTTP_CERTIFICATE_FILE, HTTP_KEY_FILE,
-    KEY_FILE, LAYOUT_FILE, NODE_FILE, create, replace_file,
+    KEY_FILE, LAYOUT_FILE, NODE_FILE, create, read, replace_file,
 };
 pub(super) use invite::member_id;
 pub(super) use plan::{Plan, PlannedNode};

@@ -1,5 +1,6 @@
 //! Transfers between local files and keys, with bounded memory, a progress bar, and resumption after an interruption.
 
+use crate::process::paths::with_path;
 use crate::process::state::state_directory;
 use crate::remote::connection::ConnectionArgs;
 use dunlin_client::{
@@ -62,12 +63,8 @@ pub(super) fn argument_or_input(
 ) -> io::Result<Vec<u8>> {
     match argument {
         Some(given) if given != "-" => Ok(given.as_bytes().to_vec()),
-        _ => read_at_most(input, max_bytes).map_err(|error| with_path(Path::new("standard input"), &error)),
+        _ => read_at_most(input, max_bytes).map_err(|error| with_path("standard input", &error)),
     }
-}
-
-pub(super) fn with_path(path: &Path, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 /// Reads one part of a value of unknown size. A shorter result means that `input` has ended.

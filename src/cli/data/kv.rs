@@ -1,8 +1,9 @@
 //! `dunlin put`, `post`, `patch`, `get` and `delete`.
 
-use super::files::{self, Sender, TransferError, argument_or_input, with_path};
+use super::files::{self, Sender, TransferError, argument_or_input};
 use super::prefix;
 use super::session::Session;
+use crate::process::paths::with_path;
 use crate::process::{escape, terminal};
 use crate::remote::connection::{ConnectionArgs, Nodes};
 use crate::remote::idempotency::IdempotencyArgs;

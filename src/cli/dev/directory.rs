@@ -3,6 +3,7 @@
 use crate::cluster::{
     AUTHORITY_FILE, DATA_DIRECTORY, NODE_FILE, Plan, PlannedNode, ShardingFile, create, replace_file,
 };
+use crate::process::paths::path_error;
 use crate::serve::migrate::check_cluster;
 use anyhow::{Result, anyhow, bail};
 use dunlin_api::Consistency;
@@ -18,7 +19,7 @@ use dunlin_service::auth::ADMIN_TOKEN_FILE;
 use std::fs::{self, DirBuilder};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Default cluster size. Three nodes tolerate one failure.
 const DEFAULT_NODES: usize = 3;
@@ -318,10 +319,6 @@ fn reserve(addresses: &[SocketAddr]) -> Result<Vec<ReservedPort>> {
     let listeners: Vec<TcpListener> = addresses.iter().map(bind).collect::<Result<_, _>>()?;
     let reserve = |listener| ReservedPort::of(listener).map_err(|error| anyhow!("cannot reserve a port: {error}"));
     listeners.into_iter().map(reserve).collect()
-}
-
-fn path_error(path: &Path) -> impl Fn(std::io::Error) -> anyhow::Error {
-    move |error| anyhow!("{}: {error}", path.display())
 }
 
 #[cfg(test)]

@@ -4,16 +4,15 @@ use super::cursor_file::{CursorFile, is_stdout_piped};
 use super::worker::Worker;
 use crate::backup::restore_time::RestoreTime;
 use crate::process::block_on::{block_on, cannot_start};
-use crate::process::escape::{self, Escaped};
+use crate::process::escape;
 use crate::process::exit::usage;
 use crate::process::shutdown::Signals;
+use crate::process::stdout::print_or_break;
 use crate::process::terminal::bytes_field;
 use crate::remote::connection::ConnectionArgs;
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow};
 use dunlin_client::{Change, ChangeKind, ChangeQuery, ChangesError, HistoryShard, RequestError, Since};
 use std::ffi::OsString;
-use std::io::{self, ErrorKind, Write};
-use std::ops::ControlFlow;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -95,7 +94,7 @@ impl ChangesCommand {
                 if !lines.is_empty() {
                     worker.handle(&lines)?;
                 }
-            } else if print(&lines)?.is_break() {
+            } else if print_or_break(&lines)?.is_break() {
                 break;
             }
             if let Some(file) = &mut file {
@@ -148,7 +147,7 @@ impl HistoryCommand {
         while let Some(page) = changes.next_page().await.map_err(failure)? {
             is_empty &= page.changes.is_empty();
             let line = if self.json { json_line } else { text_line };
-            if print(&page.changes.iter().map(line).collect::<Result<String>>()?)?.is_break() {
+            if print_or_break(&page.changes.iter().map(line).collect::<Result<String>>()?)?.is_break() {
                 break;
             }
         }
@@ -165,16 +164,6 @@ fn failure(error: ChangesError) -> anyhow::Error {
         ChangesError::Request(RequestError::Refused(problem)) | ChangesError::Gone(problem) => problem.to_string(),
     };
     anyhow!("cannot read the history: {}", escape::line(reason))
-}
-
-/// Prints and flushes `text`. Breaks if the pipe is closed, as by `| head`.
-fn print(text: &str) -> Result<ControlFlow<()>> {
-    let mut stdout = Escaped(io::stdout().lock());
-    match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
-        Ok(()) => Ok(ControlFlow::Continue(())),
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(ControlFlow::Break(())),
-        Err(error) => bail!("cannot write to standard output: {error}"),
-    }
 }
 
 fn json_line(change: &Change) -> Result<String> {

@@ -1,10 +1,12 @@
-//! Refuses a URL in every argument that is a path.
+//! Refuses a URL in every argument that is a path, and names paths in errors.
 
+use anyhow::anyhow;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Arg, Command};
 use dunlin_host::paths::{is_remote, may_be_remote};
 use std::any::TypeId;
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 
 /// Returns `command` with a parser for local paths in all its path arguments, and in those of its subcommands.
 pub(crate) fn with_local_paths(command: Command) -> Command {
@@ -33,4 +35,13 @@ pub(crate) fn with_local_paths(command: Command) -> Command {
         }
     };
     command.mut_args(with_check).mut_subcommands(with_local_paths)
+}
+
+/// Adds the name of a file to an error.
+pub(crate) fn with_path(path: impl AsRef<Path>, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", path.as_ref().display()))
+}
+
+pub(crate) fn path_error(path: &Path) -> impl Fn(io::Error) -> anyhow::Error {
+    move |error| anyhow!("{}: {error}", path.display())
 }

@@ -3,6 +3,7 @@
 use anyhow::{Result, anyhow};
 use serde::Serialize;
 use std::io::{self, ErrorKind, Write};
+use std::ops::ControlFlow;
 
 use super::escape::Escaped;
 
@@ -36,9 +37,15 @@ impl OutputFormat {
 
 /// Writes to standard output. A closed pipe (`| head`) is not an error.
 pub(crate) fn print(text: &str) -> Result<()> {
+    print_or_break(text).map(drop)
+}
+
+/// Prints and flushes `text`. Breaks if the pipe is closed, as by `| head`.
+pub(crate) fn print_or_break(text: &str) -> Result<ControlFlow<()>> {
     let mut stdout = Escaped(io::stdout().lock());
     match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
-        Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(anyhow!("cannot write to standard output: {error}")),
-        _ => Ok(()),
+        Ok(()) => Ok(ControlFlow::Continue(())),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(ControlFlow::Break(())),
+        Err(error) => Err(anyhow!("cannot write to standard output: {error}")),
     }
 }

@@ -4,8 +4,9 @@ use super::directory::{FileKind, FileName, list};
 use crate::backup::archive::{ArchiveReader, ArchiveWriter};
 use crate::backup::manifest::Manifest;
 use crate::backup::new_file::NewFile;
-use crate::backup::runs::{RecordKind, Run, Runs, Scratch, in_file};
+use crate::backup::runs::{RecordKind, Run, Runs, Scratch};
 use crate::data::namespaces::Namespace;
+use crate::process::paths::with_path;
 use dunlin_api::Timestamp;
 use dunlin_model::base::KeyPrefix;
 use dunlin_store::SecretKey;
@@ -149,7 +150,7 @@ impl Points {
             }
             Ok((header, archive))
         };
-        let (header, archive) = open().map_err(|error| in_file(&name.to_string(), &error))?;
+        let (header, archive) = open().map_err(|error| with_path(name.to_string(), &error))?;
         Ok((header, Run::new(archive, name.to_string(), prefix)?))
     }
 
