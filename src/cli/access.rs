@@ -466,20 +466,18 @@ fn namespace_path(prefix: &KeyPrefix) -> String {
 }
 
 fn settings_table(response: &EffectiveSettings) -> String {
-    let mut rows = vec![["SETTING", "VALUE", "ORIGIN"].map(String::from).to_vec()];
-    for EffectiveSetting { setting, value, namespace } in &response.settings {
+    let rows = response.settings.iter().map(|EffectiveSetting { setting, value, namespace }| {
         let origin = namespace.as_ref().map_or("default".into(), |prefix| format!("namespace {prefix:?}"));
-        rows.push(vec![setting.clone(), cell(Some(value)), origin]);
-    }
-    columns(&rows)
+        [setting.clone(), cell(Some(value)), origin]
+    });
+    columns(&["SETTING", "VALUE", "ORIGIN"], rows)
 }
 
 pub(super) fn table(response: &Value, list: &str, members: &[&str]) -> String {
-    let mut rows = vec![members.iter().map(|name| name.to_uppercase()).collect::<Vec<_>>()];
-    for item in response.get(list).and_then(Value::as_array).into_iter().flatten() {
-        rows.push(members.iter().map(|name| cell(item.get(*name))).collect());
-    }
-    columns(&rows)
+    let header = Vec::from_iter(members.iter().map(|name| name.to_uppercase()));
+    let items = response.get(list).and_then(Value::as_array).into_iter().flatten();
+    let rows = items.map(|item| Vec::from_iter(members.iter().map(|name| cell(item.get(*name)))));
+    columns(&Vec::from_iter(header.iter().map(String::as_str)), rows)
 }
 
 /// Formats a JSON value as a table cell. Grants use the syntax of `--role`.

@@ -69,19 +69,17 @@ fn change(admin: &AdminArgs, method: Method, collection: &str, name: &str, resul
 }
 
 fn ticket_table(list: &Tickets) -> String {
-    let mut rows = vec![["ID", "ISSUER", "NODE", "CREATOR", "EXPIRES"].map(String::from).to_vec()];
-    for ticket in &list.tickets {
+    let rows = list.tickets.iter().map(|ticket| {
         let node = ticket.name.clone().unwrap_or_else(|| "any".into());
-        let expiry = ticket.expires_at.to_string();
-        rows.push(vec![ticket.id.clone(), ticket.issuer.clone(), node, ticket.creator.clone(), expiry]);
-    }
-    columns(&rows)
+        [ticket.id.clone(), ticket.issuer.clone(), node, ticket.creator.clone(), ticket.expires_at.to_string()]
+    });
+    columns(&["ID", "ISSUER", "NODE", "CREATOR", "EXPIRES"], rows)
 }
 
 fn node_table(list: &RevokedNodes) -> String {
-    let mut rows = vec![["ID", "NAME", "REASON"].map(String::from).to_vec()];
-    for node in &list.nodes {
-        rows.push(vec![node.id.clone(), node.name.clone(), if node.dead { "dead" } else { "removed" }.into()]);
-    }
-    columns(&rows)
+    let rows = list.nodes.iter().map(|node| {
+        let reason = if node.dead { "dead" } else { "removed" };
+        [node.id.clone(), node.name.clone(), reason.into()]
+    });
+    columns(&["ID", "NAME", "REASON"], rows)
 }

@@ -162,16 +162,9 @@ fn blocking_nodes(report: &LayoutReport) -> String {
 
 fn layout_table(report: &LayoutReport) -> String {
     let live: Vec<String> = report.live.iter().map(u64::to_string).collect();
-    let header = ["NODE", "ROUTING LAYOUT", "SYNCED LAYOUT", "READ LAYOUT"].map(String::from).to_vec();
     let progress = report.nodes.iter().map(|node| {
-        vec![
-            node.name.clone(),
-            node.acknowledged.to_string(),
-            node.synced.to_string(),
-            node.sync_acknowledged.to_string(),
-        ]
+        [node.name.clone(), node.acknowledged.to_string(), node.synced.to_string(), node.sync_acknowledged.to_string()]
     });
-    let rows: Vec<Vec<String>> = std::iter::once(header).chain(progress).collect();
     let staged = report.staged.as_ref().map(|staged| staged_table(staged, &report.layout));
     format!(
         "layout {}; writes use layout {}, reads use layout {}{}\n\n{}\n{}{}{}",
@@ -179,7 +172,7 @@ fn layout_table(report: &LayoutReport) -> String {
         live.join(" and "),
         report.read_version,
         if report.transfers == TransferMode::Paused { "; transfers paused" } else { "" },
-        columns(&rows),
+        columns(&["NODE", "ROUTING LAYOUT", "SYNCED LAYOUT", "READ LAYOUT"], progress),
         blocking_nodes(report),
         report.waiting.iter().map(|name| format!("{name} is waiting for `dunlin cluster apply`\n")).collect::<String>(),
         staged.unwrap_or_else(|| "no changes are staged on this node\n".into()),

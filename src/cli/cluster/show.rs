@@ -84,9 +84,8 @@ impl Ring {
 
 fn status_table(status: &ClusterStatus) -> String {
     let header = ["NAME", "STATE", "ID", "HTTP", "PEER", "ZONE", "INCARNATION", "VERSION", "CLOCK SKEW"];
-    let mut rows = vec![header.map(String::from).to_vec()];
-    for member in &status.members {
-        rows.push(vec![
+    let rows = status.members.iter().map(|member| {
+        [
             member.name.clone(),
             member.state.name().into(),
             member.id.to_string(),
@@ -96,9 +95,9 @@ fn status_table(status: &ClusterStatus) -> String {
             member.incarnation.to_string(),
             member.version.clone(),
             member.clock_skew_ms.map_or("-".into(), |skew_ms| format!("{:+.3}s", skew_ms as f64 / 1_000.0)),
-        ]);
-    }
-    let mut out = columns(&rows);
+        ]
+    });
+    let mut out = columns(&header, rows);
     let node = &status.node.name;
     let layout = status.layout_version;
     let partitions = status.partitions;
@@ -167,11 +166,10 @@ fn busiest_callers(callers: &[api::BusyCaller]) -> String {
     if callers.is_empty() {
         return String::new();
     }
-    let mut rows = vec![["OPERATION", "COUNT", "CALLER", "NOTE"].map(str::to_owned).to_vec()];
-    for api::BusyCaller { operation, caller, note, count } in callers.iter().cloned() {
-        rows.push(vec![operation, count.to_string(), caller, note.unwrap_or_default()]);
-    }
-    format!("\nbusiest callers in the last 15 minutes:\n{}", columns(&rows))
+    let rows = callers.iter().cloned().map(|api::BusyCaller { operation, caller, note, count }| {
+        [operation, count.to_string(), caller, note.unwrap_or_default()]
+    });
+    format!("\nbusiest callers in the last 15 minutes:\n{}", columns(&["OPERATION", "COUNT", "CALLER", "NOTE"], rows))
 }
 
 fn outliers(outliers: &api::PartitionOutliers) -> String {
@@ -276,28 +274,24 @@ fn transfers(status: &ClusterStatus) -> String {
 }
 
 fn ring_table(ring: &api::Ring) -> String {
-    let mut header = vec!["PARTITION".to_owned(), "PRIMARIES".to_owned()];
     let has_shards = ring.partitions.first().is_some_and(|row| row.shard.is_some());
-    if has_shards {
-        header.push("SHARD".to_owned());
-    }
-    let mut rows = vec![header];
-    for row in &ring.partitions {
+    let header: &[&str] = if has_shards { &["PARTITION", "PRIMARIES", "SHARD"] } else { &["PARTITION", "PRIMARIES"] };
+    let rows = ring.partitions.iter().map(|row| {
         let cells = [row.partition.to_string(), row.primaries.join(" ")];
-        rows.push(cells.into_iter().chain(row.shard.clone()).collect());
-    }
-    columns(&rows)
+        cells.into_iter().chain(row.shard.clone())
+    });
+    columns(header, rows)
 }
 
 fn preference_table(key: &KeyPlacement) -> String {
-    let mut rows = vec![["ROLE", "NAME", "ID", "UP"].map(String::from).to_vec()];
+    let mut rows = Vec::new();
     for (role, nodes) in [("primary", &key.primaries), ("fallback", &key.fallbacks)] {
         for node in nodes {
-            rows.push(vec![role.to_owned(), node.name.clone(), node.id.to_string(), node.up.to_string()]);
+            rows.push([role.to_owned(), node.name.clone(), node.id.to_string(), node.up.to_string()]);
         }
     }
     let shard = key.shard.as_ref().map(|name| format!(", shard {name}")).unwrap_or_default();
-    format!("partition {}{shard}\n{}", key.partition, columns(&rows))
+    format!("partition {}{shard}\n{}", key.partition, columns(&["ROLE", "NAME", "ID", "UP"], rows))
 }
 
 #[cfg(test)]

@@ -20,12 +20,11 @@ pub(super) fn staged_table(staged: &StagedChanges, layout: &Layout) -> String {
         return format!("no changes staged on layout {}\n", staged.base);
     }
     let count = counted(staged.changes.len(), "change");
-    let mut rows = vec![["", "CHANGE", "NODE", "DETAILS"].map(String::from).to_vec()];
-    for (number, change) in (1..).zip(&staged.changes) {
+    let rows = staged.changes.iter().zip(1_usize..).map(|(change, number)| {
         let [what, node, details] = change_cells(change, &name_in(staged, layout));
-        rows.push(vec![format!("{number}"), what, node, details]);
-    }
-    format!("{count} staged on layout {}:\n{}", staged.base, columns(&rows))
+        [number.to_string(), what, node, details]
+    });
+    format!("{count} staged on layout {}:\n{}", staged.base, columns(&["", "CHANGE", "NODE", "DETAILS"], rows))
 }
 
 /// Returns a function that looks up the name of a current or joining node.
@@ -121,15 +120,14 @@ fn moved(plan: &ChangePlan) -> String {
 
 fn node_rows(plan: &ChangePlan) -> String {
     let header = ["NODE", "ZONE", "CAPACITY", "PARTITIONS", "FAIR SHARE", "RECEIVES", "SENDS", "DROPS", ""];
-    let mut rows = vec![header.map(String::from).to_vec()];
-    for node in &plan.nodes {
+    let rows = plan.nodes.iter().map(|node| {
         let partitions = |ownership: Option<Ownership>| {
             ownership.map_or_else(|| "-".into(), |ownership| ownership.partitions.to_string())
         };
         let share = |ownership: Option<Ownership>| {
             ownership.map_or_else(|| "-".into(), |ownership| format!("{:.1}", ownership.share))
         };
-        rows.push(vec![
+        [
             node.name.clone(),
             node.zone.clone(),
             node.capacity.to_string(),
@@ -139,9 +137,9 @@ fn node_rows(plan: &ChangePlan) -> String {
             with_size(node.sends, node.bytes_out),
             node.drops.to_string(),
             node_change(node).into(),
-        ]);
-    }
-    columns(&rows)
+        ]
+    });
+    columns(&header, rows)
 }
 
 fn node_change(node: &NodePlan) -> &'static str {
@@ -154,12 +152,11 @@ fn node_change(node: &NodePlan) -> &'static str {
 }
 
 fn zone_rows(plan: &ChangePlan) -> String {
-    let mut rows = vec![["ZONE", "NODES", "REPLICAS", "MAX PER PARTITION"].map(String::from).to_vec()];
-    for zone in &plan.zones {
+    let rows = plan.zones.iter().map(|zone| {
         let name = if zone.name.is_empty() { "(none)".into() } else { zone.name.clone() };
-        rows.push(vec![name, arrow(zone.nodes), arrow(zone.copies), arrow(zone.max_copies_per_partition)]);
-    }
-    columns(&rows)
+        [name, arrow(zone.nodes), arrow(zone.copies), arrow(zone.max_copies_per_partition)]
+    });
+    columns(&["ZONE", "NODES", "REPLICAS", "MAX PER PARTITION"], rows)
 }
 
 fn link_rows(plan: &ChangePlan) -> String {
@@ -167,11 +164,8 @@ fn link_rows(plan: &ChangePlan) -> String {
         let node = plan.nodes.iter().find(|node| node.id == id);
         node.map_or_else(|| id.to_string(), |node| node.name.clone())
     };
-    let mut rows = vec![["FROM", "TO", "PARTITIONS"].map(String::from).to_vec()];
-    for link in &plan.links {
-        rows.push(vec![name(link.from), name(link.to), with_size(link.partitions, link.bytes)]);
-    }
-    columns(&rows)
+    let rows = plan.links.iter().map(|link| [name(link.from), name(link.to), with_size(link.partitions, link.bytes)]);
+    columns(&["FROM", "TO", "PARTITIONS"], rows)
 }
 
 /// Formats the node and zone failures that would make partitions unavailable, and summarizes the harmless ones.
@@ -198,12 +192,11 @@ fn losses(plan: &ChangePlan) -> String {
          change\n"
         );
     }
-    let mut rows = vec![["FAILURE OF", "BEFORE", "DURING", "AFTER"].map(String::from).to_vec()];
-    for (name, FailureImpact { before, during, after }) in harmful {
-        rows.push(vec![name, harm(before), harm(during), harm(after)]);
-    }
+    let rows =
+        harmful.into_iter().map(|(name, loss)| [name, harm(&loss.before), harm(&loss.during), harm(&loss.after)]);
     let others = if harmless.is_empty() { "" } else { "no other node or zone failure has an impact\n" };
-    format!("{anyway}partitions affected by one more failure:\n{}{others}", columns(&rows))
+    let table = columns(&["FAILURE OF", "BEFORE", "DURING", "AFTER"], rows);
+    format!("{anyway}partitions affected by one more failure:\n{table}{others}")
 }
 
 fn harm(harm: &Impact) -> String {

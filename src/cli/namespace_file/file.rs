@@ -90,17 +90,13 @@ impl Listing {
 
     /// Returns one row for each namespace, with the settings that it has.
     pub(crate) fn to_table(&self) -> String {
-        let mut rows = vec![["PREFIX", "USED_BYTES", "SETTINGS"].map(String::from).to_vec()];
-        for Namespace { prefix, settings } in &self.namespaces {
+        let rows = self.namespaces.iter().map(|Namespace { prefix, settings }| {
             let settings =
                 settings.iter().map(|(field, value)| format!("{}={}", name_of(field), word(&readable(field, value))));
-            rows.push(vec![
-                word(&prefix.to_string().into()),
-                self.used_bytes.get(prefix).map_or("-".into(), u64::to_string),
-                Vec::from_iter(settings).join(" "),
-            ]);
-        }
-        columns(&rows)
+            let used = self.used_bytes.get(prefix).map_or("-".into(), u64::to_string);
+            [word(&prefix.to_string().into()), used, Vec::from_iter(settings).join(" ")]
+        });
+        columns(&["PREFIX", "USED_BYTES", "SETTINGS"], rows)
     }
 }
 
