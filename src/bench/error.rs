@@ -41,7 +41,7 @@ pub enum BenchError {
     Unreadable(&'static str, u16),
     /// The peer does not support this operation.
     #[error("the operation {0} is not available over the peer's protocol")]
-    Unsupported(&'static str),
+    Unsupported(String),
     /// Every write that creates a key failed, for these reasons. Reads would measure only misses.
     #[error("cannot store any key: {}", .0.join("; "))]
     NoKeys(Vec<String>),

@@ -75,7 +75,7 @@ impl Target {
             }
         };
         if plan.load.batch > 1 && (target.uses(Protocol::Etcd) || target.uses(Protocol::EtcdJson)) {
-            return Err(BenchError::Unsupported("batch"));
+            return Err(BenchError::Unsupported("batch".into()));
         }
         match unsupported.iter().find(|operation| plan.stages.iter().any(|stage| stage.mix.has(**operation))) {
             Some(operation) => Err(BenchError::Unsupported(operation.name())),

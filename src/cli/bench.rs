@@ -256,7 +256,7 @@ impl Bench {
         }
         let named = self.workload.iter().map(|workload| {
             let (mix, distribution) = workload.parts();
-            (workload.name().to_owned(), mix, own(distribution), workload.transaction().unwrap_or(self.transaction))
+            (workload.name(), mix, own(distribution), workload.transaction().unwrap_or(self.transaction))
         });
         named.collect()
     }

@@ -136,7 +136,7 @@ impl StageReport {
         let seconds = elapsed.as_secs_f64();
         let each = |seconds: f64| seconds * 1e6 / done.max(1) as f64;
         let operations =
-            stats.operations.iter().map(|(operation, latencies)| (operation.name().into(), Percentiles::of(latencies)));
+            stats.operations.iter().map(|(operation, latencies)| (operation.name(), Percentiles::of(latencies)));
         StageReport {
             name: stage.name.clone(),
             mix: stage.mix.text(),

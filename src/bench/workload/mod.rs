@@ -278,29 +278,13 @@ impl Workload {
     }
 
     /// Returns the name on the command line.
-    pub fn name(self) -> &'static str {
-        match self {
-            Workload::Put => "put",
-            Workload::Get => "get",
-            Workload::PutDelete => "put-delete",
-            Workload::A => "a",
-            Workload::B => "b",
-            Workload::C => "c",
-            Workload::D => "d",
-            Workload::E => "e",
-            Workload::F => "f",
-            Workload::Cas => "cas",
-            Workload::Txn => "txn",
-            Workload::Hot => "hot",
-            Workload::TxnRead => "txn-read",
-            Workload::TxnCompare => "txn-compare",
-            Workload::TxnOverlap => "txn-overlap",
-            Workload::TxnHot => "txn-hot",
-            Workload::Increment => "increment",
-            Workload::Counters => "counters",
-            Workload::Scan => "scan",
-        }
+    pub fn name(self) -> String {
+        name_of(&self)
     }
+}
+
+fn name_of(value: &impl clap::ValueEnum) -> String {
+    value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -1,11 +1,13 @@
 //! Benchmark operations and their mix.
 
+use super::name_of;
+use clap::ValueEnum;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use std::str::FromStr;
 
 /// A unit of work whose latency is measured.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Operation {
     /// GET of an existing key.
     Read,
@@ -31,19 +33,6 @@ pub enum Operation {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mix(Vec<(Operation, u32)>);
 
-/// All operations, in report order.
-pub(crate) const OPERATIONS: [Operation; 9] = [
-    Operation::Read,
-    Operation::Update,
-    Operation::Insert,
-    Operation::ReadModifyWrite,
-    Operation::Scan,
-    Operation::Delete,
-    Operation::Transaction,
-    Operation::Increment,
-    Operation::Create,
-];
-
 impl Operation {
     /// Returns whether `--batch` applies to the operation.
     pub(crate) fn is_batched(self) -> bool {
@@ -51,18 +40,12 @@ impl Operation {
     }
 
     /// Returns the name used on the command line and in reports.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Operation::Read => "read",
-            Operation::Update => "update",
-            Operation::Insert => "insert",
-            Operation::ReadModifyWrite => "read-modify-write",
-            Operation::Scan => "scan",
-            Operation::Delete => "delete",
-            Operation::Transaction => "transaction",
-            Operation::Increment => "increment",
-            Operation::Create => "create",
-        }
+    pub(crate) fn name(self) -> String {
+        name_of(&self)
+    }
+
+    fn all_names() -> String {
+        Vec::from_iter(Self::value_variants().iter().map(name_of)).join(", ")
     }
 }
 
@@ -104,7 +87,7 @@ pub enum InvalidMix {
     #[error("expected OPERATION=WEIGHT, got {0:?}")]
     Syntax(String),
     /// This operation is unknown.
-    #[error("unknown operation {0:?}: expected one of {names}", names = OPERATIONS.map(Operation::name).join(", "))]
+    #[error("unknown operation {0:?}: expected one of {names}", names = Operation::all_names())]
     Operation(String),
     /// This weight is not a whole number.
     #[error("weight {0:?} is not a whole number")]
@@ -122,8 +105,7 @@ impl FromStr for Mix {
         let mut mix = Vec::new();
         for part in text.split(',') {
             let (name, weight) = part.split_once('=').ok_or_else(|| InvalidMix::Syntax(part.into()))?;
-            let operation = OPERATIONS.into_iter().find(|operation| operation.name() == name.trim());
-            let operation = operation.ok_or_else(|| InvalidMix::Operation(name.into()))?;
+            let operation = Operation::from_str(name.trim(), false).map_err(|_| InvalidMix::Operation(name.into()))?;
             let weight = weight.trim().parse::<u32>().map_err(|_| InvalidMix::Weight(weight.into()))?;
             mix.push((operation, weight));
         }
