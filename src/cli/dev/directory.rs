@@ -57,59 +57,33 @@ impl DevNode {
 /// The directory of a development cluster. A temporary directory is removed on drop.
 pub(super) struct DevDirectory {
     directory: PathBuf,
-    keep: Keep,
+    is_temporary: bool,
     /// Keeps the nodes' ports reserved while the nodes are starting or down.
     ports: Vec<ReservedPort>,
-    consistency: Consistency,
-    durability: Durability,
-    partitioning: Option<Partitioning>,
+    options: ClusterOptions,
 }
 
-#[derive(PartialEq)]
-enum Keep {
-    Always,
-    WhileRunning,
+/// The settings of a cluster that [`DevDirectory::prepare`] creates.
+#[derive(Default)]
+pub(super) struct ClusterOptions {
+    pub(super) consistency: Consistency,
+    /// An existing cluster is refused if it lacks the requested in-memory mode.
+    pub(super) durability: Durability,
+    pub(super) partitioning: Option<Partitioning>,
 }
 
 impl DevDirectory {
     /// Opens the directory `named`, or creates a temporary one.
-    pub(super) fn open(named: Option<PathBuf>) -> Result<Self> {
+    pub(super) fn open(named: Option<PathBuf>, options: ClusterOptions) -> Result<Self> {
         if let Some(directory) = named {
             fs::create_dir_all(&directory).map_err(path_error(&directory))?;
             let directory = directory.canonicalize().map_err(path_error(&directory))?;
-            return Ok(Self::at(directory, Keep::Always));
+            return Ok(Self { directory, is_temporary: false, ports: Vec::new(), options });
         }
         let name = format!("dunlin-dev-{:016x}", rand::random::<u64>());
         let directory = std::env::temp_dir().join(name);
         DirBuilder::new().mode(0o700).create(&directory).map_err(path_error(&directory))?;
-        Ok(Self::at(directory, Keep::WhileRunning))
-    }
-
-    fn at(directory: PathBuf, keep: Keep) -> Self {
-        Self {
-            directory,
-            keep,
-            ports: Vec::new(),
-            consistency: Consistency::Eventual,
-            durability: Durability::Fsync,
-            partitioning: None,
-        }
-    }
-
-    /// Sets the storage mode of a cluster that [`Self::prepare`] creates. An existing cluster is refused if it lacks the
-    /// requested in-memory mode.
-    pub(super) fn set_durability(&mut self, durability: Durability) {
-        self.durability = durability;
-    }
-
-    /// Sets the number of partitions of a cluster that [`Self::prepare`] creates.
-    pub(super) fn set_partitioning(&mut self, partitioning: Partitioning) {
-        self.partitioning = Some(partitioning);
-    }
-
-    /// Sets the consistency of a cluster that [`Self::prepare`] creates.
-    pub(super) fn set_consistency(&mut self, consistency: Consistency) {
-        self.consistency = consistency;
+        Ok(Self { directory, is_temporary: true, ports: Vec::new(), options })
     }
 
     /// Returns the nodes of the cluster in this directory, creating the cluster first if there is none.
@@ -150,14 +124,14 @@ impl DevDirectory {
         self.ports = reserve(addresses)?;
         let http: Vec<SocketAddr> = self.ports.iter().map(ReservedPort::address).collect();
         if self.found() == 0 {
-            let mut plan = plan(&http, self.partitioning.unwrap_or_default())?;
-            plan.consistency = self.consistency;
-            plan.durability = self.durability;
+            let mut plan = plan(&http, self.options.partitioning.unwrap_or_default())?;
+            plan.consistency = self.options.consistency;
+            plan.durability = self.options.durability;
             if let Some(file) = sharding {
                 plan.set_shards(file);
             }
             create(&plan, &self.directory)?;
-        } else if self.partitioning.is_some() {
+        } else if self.options.partitioning.is_some() {
             eprintln!("dunlin dev: the cluster in {} keeps its number of partitions", self.directory.display());
         }
         http.into_iter()
@@ -196,7 +170,7 @@ impl DevDirectory {
         let file = self.node_directory(index).join(NODE_FILE);
         let text = dunlin_host::text::read_text(&file).map_err(path_error(&file))?;
         let settings = Sources { file: file.clone(), text: text.clone(), ..Sources::default() }.load()?;
-        if self.durability == Durability::Memory && settings.storage.durability != Durability::Memory {
+        if self.options.durability == Durability::Memory && settings.storage.durability != Durability::Memory {
             let directory = self.directory.display();
             bail!("the cluster in {directory} keeps its data on disk; omit --memory, or choose another directory");
         }
@@ -234,7 +208,7 @@ fn without_revoked(mut nodes: Vec<DevNode>) -> Vec<DevNode> {
 
 impl Drop for DevDirectory {
     fn drop(&mut self) {
-        if self.keep == Keep::WhileRunning
+        if self.is_temporary
             && let Err(error) = fs::remove_dir_all(&self.directory)
         {
             eprintln!("dunlin dev: cannot remove {}: {error}", self.directory.display());
@@ -328,7 +302,7 @@ mod tests {
     #[test]
     fn reopened_cluster_keeps_peer_ports_and_updates_http_ports() {
         let directory = tempfile::tempdir().unwrap();
-        let home = || DevDirectory::open(Some(directory.path().into())).unwrap();
+        let home = || DevDirectory::open(Some(directory.path().into()), ClusterOptions::default()).unwrap();
         let settings = |node: &DevNode| Sources::of_process(&node.file(), Vec::new()).unwrap().load().unwrap();
         let first = home().prepare(Some(2), 0).unwrap();
         let before: Vec<_> = first.iter().map(settings).collect();
@@ -354,13 +328,13 @@ mod tests {
     fn directory_with_unrelated_files_is_rejected() {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("letter"), "dear").unwrap();
-        let mut home = DevDirectory::open(Some(directory.path().into())).unwrap();
+        let mut home = DevDirectory::open(Some(directory.path().into()), ClusterOptions::default()).unwrap();
         assert!(home.prepare(None, 0).unwrap_err().to_string().contains("is not empty"));
     }
 
     #[test]
     fn temporary_directory_is_removed_on_drop() {
-        let mut home = DevDirectory::open(None).unwrap();
+        let mut home = DevDirectory::open(None, ClusterOptions::default()).unwrap();
         let directory = home.directory.clone();
         home.prepare(Some(1), 0).unwrap();
         drop(home);

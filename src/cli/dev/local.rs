@@ -1,6 +1,6 @@
 //! A temporary local cluster for `dunlin bench --local`.
 
-use super::directory::{DevDirectory, DevNode};
+use super::directory::{ClusterOptions, DevDirectory, DevNode};
 use super::process::Processes;
 use super::{namespace, readiness};
 use anyhow::{Context, Result, anyhow};
@@ -17,7 +17,7 @@ pub(crate) struct LocalCluster {
 impl LocalCluster {
     /// Starts `nodes` nodes on free ports and waits until they are ready.
     pub(crate) async fn start(nodes: usize) -> Result<LocalCluster> {
-        let mut home = DevDirectory::open(None)?;
+        let mut home = DevDirectory::open(None, ClusterOptions::default())?;
         let nodes = home.prepare(Some(nodes), 0)?;
         let client = readiness::client(&nodes)?;
         let mut processes = Processes::start(&nodes)?;

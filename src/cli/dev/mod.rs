@@ -19,14 +19,14 @@ use crate::process::exit::usage;
 use crate::process::optimization;
 use crate::process::shutdown::{Parent, Signals, end_of_input};
 use anyhow::{Result, anyhow};
-use directory::{DevDirectory, DevNode};
+use directory::{ClusterOptions, DevDirectory, DevNode};
 use dunlin_api::Consistency;
 use dunlin_host::settings::Durability;
 use dunlin_model::base::KeyPrefix;
 use dunlin_model::ring::Partitioning;
 pub(super) use local::LocalCluster;
 use namespace::DEFAULT_STRONG_PREFIX;
-use process::{Exited, Processes};
+use process::Processes;
 use std::io::Write;
 use std::path::PathBuf;
 use std::pin::pin;
@@ -84,12 +84,12 @@ impl Dev {
             return Err(usage(format!("a development cluster can have at most {MAX_NODES} nodes")));
         }
         let file = self.namespaces.as_deref().map(NamespaceFile::load).transpose().map_err(usage)?;
-        let mut home = DevDirectory::open(self.data)?;
-        if let Some(count) = self.partitions {
-            home.set_partitioning(Partitioning::new(count).map_err(usage)?);
-        }
-        home.set_consistency(self.consistency.unwrap_or_default());
-        home.set_durability(if self.memory { Durability::Memory } else { Durability::Fsync });
+        let options = ClusterOptions {
+            consistency: self.consistency.unwrap_or_default(),
+            durability: if self.memory { Durability::Memory } else { Durability::Fsync },
+            partitioning: self.partitions.map(Partitioning::new).transpose().map_err(usage)?,
+        };
+        let mut home = DevDirectory::open(self.data, options)?;
         let nodes = match &sharding {
             Some(file) => home.prepare_shards(file, self.http_port),
             None => home.prepare(self.nodes.map(|nodes| nodes as usize), self.http_port.unwrap_or(DEFAULT_HTTP_PORT)),
@@ -119,27 +119,21 @@ async fn supervise(
     });
     let client = readiness::client(nodes)?;
     let mut processes = Processes::start(nodes)?;
-    let ended = tokio::select! {
-        () = &mut shutdown => Startup::Interrupted,
-        exited = processes.next_exit() => Startup::NodeExited(exited),
-        prepared = prepare(&client, nodes, consistency, file) => prepared.map_or_else(Startup::Failed, |()| Startup::Ready),
+    let started = tokio::select! {
+        () = &mut shutdown => None,
+        exited = processes.next_exit() => Some(Err(anyhow!(exited.with_log_tail()))),
+        prepared = prepare(&client, nodes, consistency, file) => Some(prepared),
     };
     // A stopping node would wait for the idle connections of this client.
     drop(client);
-    let result = match ended {
-        Startup::Interrupted => Ok(()),
-        Startup::NodeExited(exited) => Err(anyhow!(exited.with_log_tail())),
-        Startup::Failed(reason) => Err(reason),
-        Startup::Ready => {
-            announce(nodes);
-            watch(&mut processes, shutdown).await;
-            Ok(())
-        }
-    };
+    if matches!(started, Some(Ok(()))) {
+        announce(nodes);
+        watch(&mut processes, shutdown).await;
+    }
     eprintln!("dunlin dev: stopping");
     processes.stop().await;
     restarted::stop(nodes).await;
-    result
+    started.unwrap_or(Ok(()))
 }
 
 /// Waits until the nodes are ready, and creates the namespaces.
@@ -166,14 +160,6 @@ async fn prepare(
         eprintln!("dunlin dev: {reason}");
     }
     Ok(())
-}
-
-/// The outcome of the startup phase.
-enum Startup {
-    Ready,
-    Interrupted,
-    Failed(anyhow::Error),
-    NodeExited(Exited),
 }
 
 /// Reports node exits until `shutdown` completes.

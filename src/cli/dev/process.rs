@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::process::{Child, Command};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 const SHARDS_VARIABLE: &str = "DUNLIN_NODE_SHARDS";
@@ -20,39 +20,36 @@ const LOG_TAIL_LINES: usize = 10;
 
 /// The node processes of one cluster.
 pub(super) struct Processes {
-    exits: mpsc::Receiver<Exited>,
     stop: watch::Sender<bool>,
-    monitors: JoinSet<()>,
+    monitors: JoinSet<Option<Exited>>,
 }
 
 /// A node process that exited unexpectedly.
 pub(super) struct Exited {
-    name: String,
+    node: DevNode,
     status: String,
-    log: PathBuf,
-    file: PathBuf,
 }
 
 impl Processes {
     /// Starts all nodes. Requires a Tokio runtime.
     pub(super) fn start(nodes: &[DevNode]) -> Result<Self> {
         let (stop, stopped) = watch::channel(false);
-        // Each process reports at most one exit, so sending never blocks.
-        let (report, exits) = mpsc::channel(nodes.len().max(1));
         let mut monitors = JoinSet::new();
         for node in nodes {
             let child = spawn(node, nodes.len()).map_err(|error| anyhow!("cannot start {}: {error}", node.name))?;
-            monitors.spawn(monitor(node.clone(), child, stopped.clone(), report.clone()));
+            monitors.spawn(monitor(node.clone(), child, stopped.clone()));
         }
-        Ok(Self { exits, stop, monitors })
+        Ok(Self { stop, monitors })
     }
 
     /// Waits for the next unexpected exit. Never returns once all processes have exited.
     pub(super) async fn next_exit(&mut self) -> Exited {
-        match self.exits.recv().await {
-            Some(exited) => exited,
-            None => std::future::pending().await,
+        while let Some(ended) = self.monitors.join_next().await {
+            if let Ok(Some(exited)) = ended {
+                return exited;
+            }
         }
+        std::future::pending().await
     }
 
     /// Stops the remaining processes and waits for them to exit.
@@ -82,20 +79,19 @@ fn spawn(node: &DevNode, nodes: usize) -> std::io::Result<Child> {
 }
 
 /// Waits for the child to exit, or terminates it when the cluster stops.
-async fn monitor(node: DevNode, mut child: Child, mut stopped: watch::Receiver<bool>, report: mpsc::Sender<Exited>) {
+async fn monitor(node: DevNode, mut child: Child, mut stopped: watch::Receiver<bool>) -> Option<Exited> {
     // `wait` would close the child's stdin, which makes the node exit.
     let input = child.stdin.take();
     tokio::select! {
         status = child.wait() => {
             let status = status.map_or_else(|error| error.to_string(), |status: ExitStatus| status.to_string());
-            let exited = Exited { name: node.name.clone(), status, log: log_of(&node), file: node.file() };
-            // The receiver may be gone during shutdown.
-            let _ = report.send(exited).await;
+            Some(Exited { node, status })
         }
         () = stop_requested(&mut stopped) => {
             // Unlike a signal, this skips the drain period, which is useless when all nodes stop.
             drop(input);
             wait_or_kill(&node, &mut child).await;
+            None
         }
     }
 }
@@ -122,19 +118,19 @@ fn log_of(node: &DevNode) -> PathBuf {
 impl Exited {
     /// Describes an exit during startup, including the end of the node's log.
     pub(super) fn with_log_tail(&self) -> String {
-        let log = std::fs::read_to_string(&self.log).unwrap_or_default();
+        let log = std::fs::read_to_string(log_of(&self.node)).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let last = lines.get(lines.len().saturating_sub(LOG_TAIL_LINES)..).unwrap_or_default();
-        format!("{} exited before the cluster was ready ({}):\n{}", self.name, self.status, last.join("\n"))
+        format!("{} exited before the cluster was ready ({}):\n{}", self.node.name, self.status, last.join("\n"))
     }
 
     /// Describes an exit after startup, including the command that restarts the node.
     pub(super) fn with_restart_command(&self) -> String {
-        let name = &self.name;
+        let name = &self.node.name;
         let status = &self.status;
         format!(
             "{name} exited ({status}); restart it with: dunlin serve --config {}",
-            dunlin_api::shell_word(self.file.display())
+            dunlin_api::shell_word(self.node.file().display())
         )
     }
 }
