@@ -267,10 +267,8 @@ impl Cluster {
         parameters: &[(&str, &str)],
         idempotency_key: Option<&str>,
     ) -> Result<i64, RequestError> {
-        let mut request = self.request_for(key, increment(key, field, by, ttl), idempotency_key);
-        for (name, value) in parameters {
-            request = request.query(name, value);
-        }
+        let request = self.request_for(key, increment(key, field, by, ttl), idempotency_key);
+        let request = request.queries(parameters.iter().copied());
         let once = self.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Report, ..self.retry });
         sum(only_result(once.send_txn(request).await?.results)?)
     }
@@ -401,11 +399,7 @@ impl Cluster {
         let mut read = ReadResult::parse(&response)?;
         if !read.omitted.is_empty() {
             let detail = format!("the siblings are too large for one response ({} omitted)", read.omitted.len());
-            return Err(RequestError::Refused(Problem {
-                status: StatusCode::CONFLICT,
-                code: "siblings".into(),
-                detail,
-            }));
+            return Err(RequestError::refused(StatusCode::CONFLICT, "siblings", detail));
         }
         if let [only] = read.siblings.as_mut_slice()
             && !only.headers.is_empty()

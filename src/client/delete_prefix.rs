@@ -32,11 +32,10 @@ pub(super) async fn delete_prefix(
     if prefix.is_empty() {
         return Err(RequestError::invalid_argument("an empty prefix would delete all keys"));
     }
-    let add = |request: Request, (name, value): &(&str, &str)| request.query(name, value);
-    let batch = parameters.iter().fold(Request::raw(Method::POST, "/batch"), add);
-    let strong_batch =
-        parameters.iter().filter(|(name, _)| *name == "timeout").fold(Request::raw(Method::POST, "/batch"), add);
-    let list = parameters.iter().filter(|(name, _)| *name != "w").fold(Request::raw(Method::GET, "/kv"), add);
+    let given = || parameters.iter().copied();
+    let batch = Request::raw(Method::POST, "/batch").queries(given());
+    let strong_batch = Request::raw(Method::POST, "/batch").queries(given().filter(|(name, _)| *name == "timeout"));
+    let list = Request::raw(Method::GET, "/kv").queries(given().filter(|(name, _)| *name != "w"));
     let list = list.query_bytes("prefix", prefix).query("limit", &MAX_BATCH_OPERATIONS.to_string());
     let attempt_timeout = cluster.retry_policy().attempt_timeout.saturating_mul(DELETE_BATCH_TIMEOUTS);
     let retry_for = cluster.retry_policy().retry_for.saturating_mul(DELETE_BATCH_TIMEOUTS);

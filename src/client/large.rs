@@ -211,11 +211,8 @@ impl Download {
         if response.header("content-range")
             != Some(format!("bytes {offset}-{}/{size}", size.saturating_sub(1)).as_str())
         {
-            return Err(RequestError::Refused(Problem {
-                status: StatusCode::PRECONDITION_FAILED,
-                code: "precondition_failed".into(),
-                detail: "the value changed during the download".into(),
-            }));
+            let detail = "the value changed during the download";
+            return Err(RequestError::refused(StatusCode::PRECONDITION_FAILED, "precondition_failed", detail));
         }
         Ok(Download { cluster: cluster.clone(), request, response, body, position })
     }

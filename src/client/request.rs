@@ -166,6 +166,11 @@ impl Request {
         self.query_bytes(name, value.as_bytes())
     }
 
+    /// Like [`Request::query`], for each name and value.
+    pub fn queries<'a>(self, parameters: impl IntoIterator<Item = (&'a str, &'a str)>) -> Request {
+        parameters.into_iter().fold(self, |request, (name, value)| request.query(name, value))
+    }
+
     /// Like [`Request::query`], for a binary value.
     pub fn query_bytes(mut self, name: &str, value: &[u8]) -> Request {
         let separator = if self.path.contains('?') { '&' } else { '?' };

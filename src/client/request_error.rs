@@ -32,10 +32,13 @@ pub struct Problem {
 }
 
 impl RequestError {
+    pub(super) fn refused(status: StatusCode, code: &str, detail: impl Into<String>) -> RequestError {
+        RequestError::Refused(Problem { status, code: code.into(), detail: detail.into() })
+    }
+
     /// Refuses an argument that the client itself uses.
     pub(super) fn invalid_argument(detail: &str) -> RequestError {
-        let code = "parameter_invalid".into();
-        RequestError::Refused(Problem { status: StatusCode::BAD_REQUEST, code, detail: detail.into() })
+        RequestError::refused(StatusCode::BAD_REQUEST, "parameter_invalid", detail)
     }
 }
 

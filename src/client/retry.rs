@@ -203,21 +203,17 @@ fn transport_error(error: &ClientError) -> RequestError {
         }
         // A proxy, or the HTTP parser of a node, refuses an oversized request without passing it on.
         ClientError::ForeignResponse { url, status } if matches!(status.as_u16(), 413 | 414 | 431) => {
-            let detail = format!("{url} sent {status}");
-            RequestError::Refused(Problem { status: *status, code: String::new(), detail })
+            RequestError::refused(*status, "", format!("{url} sent {status}"))
         }
         ClientError::DifferentClusters(_) => {
-            let status = StatusCode::MISDIRECTED_REQUEST;
-            RequestError::Refused(Problem { status, code: "wrong_cluster".into(), detail: error.to_string() })
+            RequestError::refused(StatusCode::MISDIRECTED_REQUEST, "wrong_cluster", error.to_string())
         }
         ClientError::ForeignResponse { .. } | ClientError::Broken { .. } | ClientError::TimedOut { .. } => {
             RequestError::OutcomeUnknown(error.to_string())
         }
-        ClientError::Url(_) | ClientError::Security(_) | ClientError::Request(_) => RequestError::Refused(Problem {
-            status: StatusCode::BAD_REQUEST,
-            code: String::new(),
-            detail: error.to_string(),
-        }),
+        ClientError::Url(_) | ClientError::Security(_) | ClientError::Request(_) => {
+            RequestError::refused(StatusCode::BAD_REQUEST, "", error.to_string())
+        }
     }
 }
 

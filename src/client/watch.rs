@@ -109,12 +109,7 @@ impl Watch {
     ) -> Result<Watch, RequestError> {
         // A request without a prefix would watch all keys.
         if prefixes.is_empty() {
-            let detail = "a watch needs at least one prefix".into();
-            return Err(RequestError::Refused(Problem {
-                status: StatusCode::BAD_REQUEST,
-                code: "parameter_invalid".into(),
-                detail,
-            }));
+            return Err(RequestError::invalid_argument("a watch needs at least one prefix"));
         }
         let mut request = Request::raw(Method::GET, "/watch");
         for prefix in prefixes {
@@ -202,8 +197,7 @@ impl Connection {
 fn parse_event(name: Option<&str>, data: Option<&str>) -> Result<Option<WatchEvent>, RequestError> {
     let data = data.unwrap_or_default();
     let invalid = |reason: &dyn std::fmt::Display| {
-        let detail = format!("invalid response: {reason}");
-        RequestError::Refused(Problem { status: StatusCode::OK, code: String::new(), detail })
+        RequestError::refused(StatusCode::OK, "", format!("invalid response: {reason}"))
     };
     let required = |key: Option<Vec<u8>>| key.map(Bytes::from).ok_or_else(|| invalid(&"an event has no key"));
     Ok(match name {

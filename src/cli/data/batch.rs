@@ -286,10 +286,8 @@ pub(crate) async fn send(
     if operations.is_empty() {
         return Ok(Vec::new());
     }
-    let mut request = session.with_timeout(Request::raw(Method::POST, "/batch").json(&Operations { ops: operations }));
-    for (name, value) in parameters {
-        request = request.query(name, value);
-    }
+    let request = session.with_timeout(Request::raw(Method::POST, "/batch").json(&Operations { ops: operations }));
+    let request = request.queries(parameters.iter().copied());
     let response = session.send(|| request.clone()).await?;
     let results = response.parse::<Results>().map(|parsed| parsed.results).unwrap_or_default();
     Ok(if results.len() == operations.len() { results } else { Vec::new() })

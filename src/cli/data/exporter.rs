@@ -178,7 +178,7 @@ impl<'a> Exporter<'a> {
         // Strong keys, which have a revision, take no quorum.
         let quorum = self.reader.quorum().into_iter().filter(|_| item.revision.is_none());
         let sibling = (!version.id.is_empty()).then_some(("sibling", version.id.as_str()));
-        quorum.chain(sibling).fold(request, |request, (name, value)| request.query(name, value))
+        request.queries(quorum.chain(sibling))
     }
 
     async fn export_parts(
@@ -235,9 +235,7 @@ impl<'a> KeyReader<'a> {
         let ops = keys.iter().map(|key| text_or_base64(key)).map(|(key, key_b64)| BatchOperation::Get { key, key_b64 });
         let mut request = Request::raw(Method::POST, "/batch").read_only().json(&json!({"ops": Vec::from_iter(ops)}));
         if consistency == Consistency::Eventual {
-            for (name, value) in self.quorum() {
-                request = request.query(name, value);
-            }
+            request = request.queries(self.quorum());
         }
         let BatchResults { results } = self.session.fetch(self.session.with_options(request)).await?.parse()?;
         anyhow::ensure!(results.len() == keys.len(), "invalid response: a batch lacks results");

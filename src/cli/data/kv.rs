@@ -445,7 +445,7 @@ impl ConditionArgs {
 
 impl Target {
     fn with_options(&self, request: Request) -> Request {
-        self.quorum.parameters().fold(request, |request, (name, value)| request.query(name, value))
+        request.queries(self.quorum.parameters())
     }
 
     fn nodes(&self) -> Result<Nodes, ClientError> {

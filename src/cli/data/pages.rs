@@ -157,10 +157,7 @@ impl<'a> Pages<'a> {
     pub(super) async fn next_page(&mut self, limit: usize) -> Result<Option<QueryPage<Listed>>> {
         let Some(query) = self.next.clone() else { return Ok(None) };
         let query = query.page_size(limit.min(MAX_PAGE_KEYS));
-        let mut request = self.session.with_options(query.request());
-        for (name, value) in &self.parameters {
-            request = request.query(name, value);
-        }
+        let request = self.session.with_options(query.request()).queries(self.parameters.iter().copied());
         let response = self.session.fetch(request).await?;
         let mut page = query.parse(&response).map_err(|error| anyhow!("invalid response: {error}"))?;
         self.next = page.next.take();
