@@ -4,13 +4,12 @@
 use super::archive::{ArchiveReader, ArchiveWriter};
 use crate::data::entry::key_bytes;
 use crate::data::exporter::{Exporter, ReadQuorum};
-use crate::data::pages::RangeArgs;
 use crate::data::session::Session;
 use anyhow::{Context, Result, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use dunlin_api::{BeginRequest, Begun, ChangedKeys, Commits};
-use dunlin_client::{Method, Request};
+use dunlin_client::{Method, Query, Request};
 use dunlin_core::backup::{BackupCopy, BackupIo, ChangeReport, ContinuousIo, PauseEnd, SnapshotError, take_snapshot};
 use dunlin_core::replication::CommitPause;
 use dunlin_model::base::{KeyPrefix, Time};
@@ -78,7 +77,7 @@ impl Source<'_> {
 
     async fn copy(&self, prefixes: &[&[u8]], write_line: &mut dyn FnMut(&Value) -> io::Result<()>) -> Result<()> {
         for prefix in prefixes {
-            Exporter::new(self.session, self.quorum, write_line).run(&RangeArgs::starting_with(prefix)).await?;
+            Exporter::new(self.session, self.quorum, write_line).run(Query::default().prefix(prefix)).await?;
         }
         Ok(())
     }

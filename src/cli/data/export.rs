@@ -94,7 +94,7 @@ async fn print_largest(
     output: Output<'_>,
 ) -> io::Result<()> {
     let session = args.cluster.session().map_err(io::Error::other)?;
-    let mut pages = Pages::of_query(&session, query, parameters);
+    let mut pages = Pages::new(&session, query, parameters);
     let mut largest = BTreeMap::new();
     while let Some(QueryPage { items, .. }) = pages.next_page(usize::MAX).await.map_err(io::Error::other)? {
         largest.extend(
@@ -124,7 +124,7 @@ pub(super) async fn print_listing(
     if result.is_count() {
         query = query.count_only();
     }
-    let mut pages = Pages::of_query(&session, result.apply(query), parameters);
+    let mut pages = Pages::new(&session, result.apply(query), parameters);
     let mut count = 0;
     let mut skipped = 0;
     while let Some(page) = pages.next_page(usize::MAX).await.map_err(io::Error::other)? {
@@ -196,7 +196,7 @@ pub(super) async fn export(args: &ExportArgs, output: Output<'_>) -> io::Result<
         }
         output.stdout.write_all(format!("{line}\n").as_bytes())
     };
-    let exported = Exporter::new(&session, &args.quorum, &mut write_line).run(&args.range).await;
+    let exported = Exporter::new(&session, &args.quorum, &mut write_line).run(args.range.query(b"")).await;
     output.stdout.flush()?;
     match exported {
         Ok(0) => Ok(()),

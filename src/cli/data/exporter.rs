@@ -2,12 +2,12 @@
 
 use super::entry::{encode_version, is_lock, key_line, part_line, versions_of};
 use super::files::has_changed;
-use super::pages::{Pages, RangeArgs};
+use super::pages::Pages;
 use super::session::Session;
 use anyhow::{Result, anyhow};
 use clap::Args;
 use dunlin_api::{BatchOperation, BatchResult, BatchResults, Item, Sibling, text_or_base64};
-use dunlin_client::{Download, Method, Request, RequestError, Upload};
+use dunlin_client::{Download, Method, Query, Request, RequestError, Upload};
 use dunlin_core::backup::Consistency;
 use dunlin_model::base::shortened_key;
 use hyper::header::IF_MATCH;
@@ -93,10 +93,10 @@ impl<'a> Exporter<'a> {
         Exporter { reader: KeyReader::new(session, quorum), write_line, incomplete: 0 }
     }
 
-    /// Exports the keys of `range` in order. Keys with an incomplete value are marked in the export and reported on
+    /// Exports the keys of `query` in order. Keys with an incomplete value are marked in the export and reported on
     /// standard error. Returns their number.
-    pub(crate) async fn run(mut self, range: &RangeArgs) -> Result<u64, ExportError> {
-        let mut pages = self.reader.pages(range);
+    pub(crate) async fn run(mut self, query: Query) -> Result<u64, ExportError> {
+        let mut pages = self.reader.pages(query);
         while let Some(items) = pages.next(usize::MAX).await.map_err(ExportError::Cluster)? {
             for item in items {
                 self.export_key(item).await?;
@@ -224,10 +224,10 @@ impl<'a> KeyReader<'a> {
         [("r", self.r.unwrap_or("quorum")), ("sloppy", sloppy)]
     }
 
-    pub(crate) fn pages(&self, range: &RangeArgs) -> Pages<'a> {
+    pub(crate) fn pages(&self, query: Query) -> Pages<'a> {
         let [r, sloppy] = self.quorum();
         let parameters = [("values", "true"), sloppy].into_iter().chain(self.r.and(Some(r)));
-        Pages::new(self.session, range, &Vec::from_iter(parameters))
+        Pages::new(self.session, query, &Vec::from_iter(parameters))
     }
 
     /// Returns the item of each of up to [`BATCH_KEYS`] keys, or `None` for a key without a value.
@@ -253,7 +253,7 @@ impl<'a> KeyReader<'a> {
 
     /// Returns the current listing item of `key`, or `None` if it has no value any more.
     async fn list_again(&self, key: &[u8]) -> Result<Option<Item>> {
-        let mut pages = self.pages(&RangeArgs::starting_with(key));
+        let mut pages = self.pages(Query::default().prefix(key));
         // If the key has a value, it is the first key that starts with it.
         let first = pages.next(1).await?.and_then(|items| items.into_iter().next());
         Ok(first.filter(|item| item.key_bytes().is_some_and(|listed| listed == key)))

@@ -8,11 +8,11 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use dunlin_api::Item;
 use dunlin_client::{Listed, Query, QueryPage};
 use dunlin_core::replication::MAX_PAGE_KEYS;
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 /// Options that select a range of keys.
-#[derive(Debug, Clone, Default, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct RangeArgs {
     /// Only keys with this prefix, taken literally
     prefix: Option<OsString>,
@@ -21,7 +21,7 @@ pub(crate) struct RangeArgs {
 }
 
 /// The bounds of a range of keys.
-#[derive(Debug, Clone, Default, Args)]
+#[derive(Debug, Clone, Args)]
 pub(super) struct BoundArgs {
     /// Only this key and higher ones; it need not exist
     #[arg(long, value_name = "KEY")]
@@ -54,11 +54,6 @@ pub(crate) struct ResultArgs {
 }
 
 impl RangeArgs {
-    /// Selects the keys that start with `key`.
-    pub(crate) fn starting_with(key: &[u8]) -> RangeArgs {
-        RangeArgs { prefix: Some(OsStr::from_bytes(key).to_owned()), bounds: BoundArgs::default() }
-    }
-
     /// Returns whether the range can have keys with `prefix`.
     pub(super) fn overlaps(&self, prefix: &[u8]) -> bool {
         let own = self.prefix.as_deref().unwrap_or_default().as_bytes();
@@ -121,7 +116,7 @@ impl ResultArgs {
 
 /// Returns whether any key has `prefix`.
 pub(crate) async fn has_keys(session: &Session, prefix: &[u8]) -> Result<bool> {
-    let mut pages = Pages::new(session, &RangeArgs::starting_with(prefix), &[("r", "quorum"), ("sloppy", "false")]);
+    let mut pages = Pages::new(session, Query::default().prefix(prefix), &[("r", "quorum"), ("sloppy", "false")]);
     while let Some(items) = pages.next(1).await? {
         if !items.is_empty() {
             return Ok(true);
@@ -138,12 +133,8 @@ pub(crate) struct Pages<'a> {
 }
 
 impl<'a> Pages<'a> {
-    /// Starts a listing of `range` with additional query `parameters`.
-    pub(crate) fn new(session: &'a Session, range: &RangeArgs, parameters: &[(&'a str, &'a str)]) -> Pages<'a> {
-        Pages::of_query(session, range.query(b""), parameters)
-    }
-
-    pub(super) fn of_query(session: &'a Session, query: Query, parameters: &[(&'a str, &'a str)]) -> Pages<'a> {
+    /// Starts a listing with additional query `parameters`.
+    pub(crate) fn new(session: &'a Session, query: Query, parameters: &[(&'a str, &'a str)]) -> Pages<'a> {
         Pages { session, parameters: parameters.to_vec(), next: Some(query) }
     }
 

@@ -1,10 +1,10 @@
 //! The steps of `dunlin delete --prefix`.
 
-use super::pages::{Pages, RangeArgs};
+use super::pages::Pages;
 use super::session::Session;
 use crate::process::{escape, terminal};
 use anyhow::{Result, anyhow, ensure};
-use dunlin_client::Cluster;
+use dunlin_client::{Cluster, Query};
 use indicatif::{ProgressBar, ProgressFinish};
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) async fn count(session: &Session, prefix: &[u8], parameters: &[(&str, &str)]) -> Result<u64> {
     let progress = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
     let quorum = Vec::from_iter(parameters.iter().copied().filter(|(name, _)| matches!(*name, "r" | "sloppy")));
-    let mut pages = Pages::new(session, &RangeArgs::starting_with(prefix), &quorum);
+    let mut pages = Pages::new(session, Query::default().prefix(prefix), &quorum);
     let mut count = 0;
     while let Some(items) = pages.next(usize::MAX).await? {
         count += items.len() as u64;

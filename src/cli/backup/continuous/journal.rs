@@ -13,10 +13,10 @@ use crate::backup::runs::{RecordKind, Runs, deletion_line};
 use crate::backup::snapshot::Source;
 use crate::data::entry::{is_lock, line_of};
 use crate::data::exporter::{BATCH_KEYS, Exporter, KeyReader};
-use crate::data::pages::{Pages, RangeArgs};
+use crate::data::pages::Pages;
 use anyhow::{Context, Result};
 use dunlin_api::{Item, Timestamp};
-use dunlin_client::{Method, Request};
+use dunlin_client::{Method, Query, Request};
 use dunlin_core::backup::{Consistency, Journal};
 use dunlin_model::base::{KeyPrefix, WallTime};
 use dunlin_service::auth::StoredCredentials;
@@ -124,7 +124,7 @@ impl<'a> FileJournal<'a> {
             let points = self.points.clone();
             stored = in_background(move || points.state(point, &[])).await?.records;
         }
-        Ok((self.reader().pages(&RangeArgs::starting_with(self.source.prefix)), stored))
+        Ok((self.reader().pages(Query::default().prefix(self.source.prefix)), stored))
     }
 
     /// Records the deletion of the `stored` keys before the next `listed` one, or of all if there is none.
@@ -187,7 +187,7 @@ impl<'a> FileJournal<'a> {
     /// Copies the keys with several siblings. The stored ones are those that reads return, which depends on `conflicts`.
     async fn copy_siblings(&mut self, prefix: &KeyPrefix) -> Result<()> {
         // The prefixes overlap, so the longer one is their intersection.
-        let mut pages = self.reader().pages(&RangeArgs::starting_with(prefix.as_bytes().max(self.source.prefix)));
+        let mut pages = self.reader().pages(Query::default().prefix(prefix.as_bytes().max(self.source.prefix)));
         let mut run = self.points.scratch().writer()?;
         while let Some(items) = pages.next(usize::MAX).await? {
             for item in items.into_iter().filter(|item| item.siblings > 1) {

@@ -6,10 +6,11 @@ use crate::backup::runs::{Record, RecordKind, Run, Runs, deletion_line};
 use crate::data::compare::KeyContents;
 use crate::data::entry::{is_lock, line_of};
 use crate::data::exporter::{Exporter, KeyReader, ReadQuorum};
-use crate::data::pages::{Pages, RangeArgs};
+use crate::data::pages::Pages;
 use crate::data::session::Session;
 use anyhow::{Context, Result, bail, ensure};
 use dunlin_api::Item;
+use dunlin_client::Query;
 use dunlin_model::base::{KeyPrefix, shortened_key};
 use serde::Serialize;
 use serde_json::Value;
@@ -70,11 +71,11 @@ impl Comparison<'_> {
             skipped: scratch.writer()?,
             deletes: scratch.writer()?,
         };
-        let range = RangeArgs::starting_with(manifest.key_prefix());
+        let query = Query::default().prefix(manifest.key_prefix());
         let mut pages = if self.skips_unchanged {
-            KeyReader::new(session, &self.quorum).pages(&range)
+            KeyReader::new(session, &self.quorum).pages(query)
         } else {
-            Pages::new(session, &range, &[("r", "quorum"), ("sloppy", "false")])
+            Pages::new(session, query, &[("r", "quorum"), ("sloppy", "false")])
         };
         while let Some(items) = pages.next(usize::MAX).await? {
             planner.now = session.now().await?;
