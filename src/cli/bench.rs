@@ -1,7 +1,7 @@
 //! `dunlin bench`: command-line options and output of the benchmark.
 
 use super::dev::LocalCluster;
-use crate::process::block_on::{block_on, cannot_start};
+use crate::process::block_on::block_on;
 use crate::process::exit::usage;
 use crate::process::optimization;
 use crate::process::paths::path_error;
@@ -153,7 +153,7 @@ impl Bench {
         if let Some(warning) = optimization::warning() {
             eprintln!("dunlin bench: {warning}");
         }
-        let report = block_on(self.measure(&plan)).map_err(|error| cannot_start(&error))??;
+        let report = block_on(self.measure(&plan))??;
         print(&report.text())?;
         if let Some(baseline) = baseline {
             print(&compare::text(&report, &baseline))?;

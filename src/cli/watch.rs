@@ -1,6 +1,6 @@
 //! `dunlin watch`: prints the changes of the keys with some prefixes.
 
-use super::process::block_on::{block_on, cannot_start};
+use super::process::block_on::block_on;
 use super::process::shutdown::Signals;
 use crate::process::escape;
 use crate::process::stdout::print_or_break;
@@ -47,7 +47,7 @@ impl WatchCommand {
                 () = signals.next() => Ok(()),
             }
         };
-        block_on(until_interrupted).map_err(|error| cannot_start(&error))?
+        block_on(until_interrupted)?
     }
 
     async fn print_events(&self) -> Result<()> {

@@ -18,7 +18,7 @@ pub(super) mod snapshot;
 
 use crate::data::exporter::{ClearText, ReadQuorum};
 use crate::data::session::{ClusterArgs, Session};
-use crate::process::block_on::{block_on, cannot_start};
+use crate::process::block_on::block_on;
 use crate::process::exit::usage;
 use crate::process::shutdown::Signals;
 use crate::process::stdout::OutputFormat;
@@ -177,8 +177,7 @@ impl Backup {
             marker::record_backup(&session, marker::BackupKind::File, prefix).await;
             anyhow::Ok(created)
         };
-        let (contents, incomplete) = block_on(until_interrupted)
-            .map_err(|error| cannot_start(&error))?
+        let (contents, incomplete) = block_on(until_interrupted)?
             .map_err(|error| anyhow!("cannot back up {} to {to}: {error:#}", self.cluster.url()))?;
         match key {
             Some(_) => eprintln!("the backup is encrypted, and cannot be restored without the key"),

@@ -19,9 +19,9 @@ mod prefix;
 mod replace;
 pub(super) mod session;
 
-use crate::process::block_on::block_on;
 use crate::process::escape::{self, Escaped};
 use crate::process::exit::ExitStatus;
+use dunlin_runtime::executor::block_on;
 use export::{ExportArgs, ListArgs};
 use import::ImportArgs;
 use kv::{DeleteArgs, Destination, Exit, GetArgs, Output, PutArgs};

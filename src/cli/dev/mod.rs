@@ -13,7 +13,7 @@ mod restarted;
 
 use crate::cluster::ShardingFile;
 use crate::namespace_file::NamespaceFile;
-use crate::process::block_on::{block_on, cannot_start};
+use crate::process::block_on::block_on;
 use crate::process::consistency::consistency_parser;
 use crate::process::exit::usage;
 use crate::process::optimization;
@@ -99,7 +99,7 @@ impl Dev {
             eprintln!("dunlin dev: {warning}");
         }
         let parent = if self.exit_with_parent { Parent::ExitWith } else { Parent::Ignore };
-        block_on(supervise(&nodes, self.consistency, file.as_ref(), parent)).map_err(|error| cannot_start(&error))?
+        block_on(supervise(&nodes, self.consistency, file.as_ref(), parent))?
     }
 }
 

@@ -3,7 +3,7 @@
 use super::cursor_file::{CursorFile, is_stdout_piped};
 use super::worker::Worker;
 use crate::backup::restore_time::RestoreTime;
-use crate::process::block_on::{block_on, cannot_start};
+use crate::process::block_on::block_on;
 use crate::process::escape;
 use crate::process::exit::usage;
 use crate::process::shutdown::Signals;
@@ -81,7 +81,7 @@ impl ChangesCommand {
                 () = signals.next() => if self.follow { Ok(()) } else { Err(anyhow!("interrupted")) },
             }
         };
-        block_on(until_interrupted).map_err(|error| cannot_start(&error))?
+        block_on(until_interrupted)?
     }
 
     async fn deliver_pages(&self) -> Result<()> {
@@ -137,7 +137,7 @@ impl ChangesCommand {
 
 impl HistoryCommand {
     pub(crate) fn run(self) -> Result<()> {
-        block_on(self.print_pages()).map_err(|error| cannot_start(&error))?
+        block_on(self.print_pages())?
     }
 
     async fn print_pages(&self) -> Result<()> {

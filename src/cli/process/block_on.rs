@@ -1,10 +1,8 @@
 //! Runs async commands on a single-threaded Tokio runtime.
 
-use anyhow::anyhow;
-pub(crate) use dunlin_runtime::executor::block_on;
-use std::io;
+use anyhow::{Result, anyhow};
 
-/// Converts a failure to create the runtime into a command failure.
-pub(crate) fn cannot_start(error: &io::Error) -> anyhow::Error {
-    anyhow!("cannot start the async runtime: {error}")
+/// Fails only if the runtime cannot be created.
+pub(crate) fn block_on<F: Future>(future: F) -> Result<F::Output> {
+    dunlin_runtime::executor::block_on(future).map_err(|error| anyhow!("cannot start the async runtime: {error}"))
 }

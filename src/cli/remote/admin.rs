@@ -2,7 +2,7 @@
 
 use super::connection::{ConnectionArgs, Nodes, first_responding};
 use super::login::LoginArgs;
-use crate::process::block_on::{block_on, cannot_start};
+use crate::process::block_on::block_on;
 use crate::process::escape;
 use crate::process::stdout::OutputFormat;
 use anyhow::{Result, anyhow};
@@ -101,7 +101,7 @@ impl AdminArgs {
                 response => response,
             }
         };
-        let response = block_on(send).map_err(|error| cannot_start(&error))?;
+        let response = block_on(send)?;
         response.map_err(|error| failed(error.to_string()))
     }
 

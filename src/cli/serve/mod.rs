@@ -9,7 +9,7 @@ mod pid_file;
 mod setup;
 mod vacancy;
 
-use crate::process::block_on::{block_on, cannot_start};
+use crate::process::block_on::block_on;
 use crate::process::exit::usage;
 use crate::process::optimization;
 use crate::process::shutdown::{Parent, Signals, ignore_hangups, requests};
@@ -77,7 +77,7 @@ impl Serve {
         let settings = setup.settings()?;
         if self.init {
             // Testing the HTTP address needs a runtime.
-            return block_on(async { setup.init() }).map_err(|error| cannot_start(&error))?;
+            return block_on(async { setup.init() })?;
         }
         setup.check_auto_create(&settings)?;
         logging::start(&settings.log).map_err(|error| anyhow!("cannot start the log output: {error}"))?;
@@ -138,6 +138,5 @@ fn serve(settings: &Settings, clock: WallClock, setup: &mut Setup, parent: Paren
             _ = shutdown.recv() => return Ok(()),
         };
         Ok(dunlin_server::run(settings, clock, shutdown).await?)
-    })
-    .map_err(|error| cannot_start(&error))?
+    })?
 }

@@ -2,7 +2,7 @@
 
 use super::process_tree::ProcessTree;
 use super::supervisor::{forward_signals, monotonic_ms};
-use crate::process::block_on::{block_on, cannot_start};
+use crate::process::block_on::block_on;
 use crate::process::shutdown::Signals;
 use crate::remote::connection::ConnectionArgs;
 use anyhow::{Result, anyhow};
@@ -56,7 +56,7 @@ pub(crate) struct LockCommand {
 impl LockCommand {
     /// Returns the exit status of the command.
     pub(crate) fn run(self) -> Result<ExitCode> {
-        block_on(self.hold()).map_err(|error| cannot_start(&error))?
+        block_on(self.hold())?
     }
 
     async fn hold(&self) -> Result<ExitCode> {

@@ -1,7 +1,7 @@
 //! `dunlin shell`: a prompt for keys and transactions.
 
 use super::session::Session;
-use crate::process::block_on::{block_on, cannot_start};
+use crate::process::block_on::block_on;
 use crate::process::lines::Lines;
 use crate::process::shutdown::Signals;
 use crate::process::stdout::print;
@@ -62,7 +62,7 @@ struct Input {
 
 impl Shell {
     pub(crate) fn run(self) -> Result<()> {
-        block_on(self.run_session()).map_err(|error| cannot_start(&error))?
+        block_on(self.run_session())?
     }
 
     async fn run_session(&self) -> Result<()> {

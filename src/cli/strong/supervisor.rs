@@ -5,10 +5,10 @@
 //! the last deadline passes or the pipe is closed.
 
 use super::process_tree::{ProcessTree, reap_children};
-use crate::process::block_on::block_on;
 use crate::process::shutdown::Signals;
 use anyhow::{Result, anyhow};
 use dunlin_host::platform::platform;
+use dunlin_runtime::executor::block_on;
 use rustix::process::{Pid, Signal, setpgid};
 use rustix::time::{ClockId, clock_gettime};
 use std::ffi::OsString;

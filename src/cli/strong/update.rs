@@ -1,6 +1,6 @@
 //! `dunlin increment` and `dunlin touch`.
 
-use crate::process::block_on::{block_on, cannot_start};
+use crate::process::block_on::block_on;
 use crate::process::exit::ExitStatus;
 use crate::process::stdout::print;
 use crate::remote::connection::ConnectionArgs;
@@ -79,7 +79,7 @@ impl Touch {
 
 /// Runs a command with the exit statuses of `dunlin get`.
 fn run(command: impl Future<Output = Result<()>>) -> ExitCode {
-    let Err(error) = block_on(command).unwrap_or_else(|error| Err(cannot_start(&error))) else {
+    let Err(error) = block_on(command).and_then(|result| result) else {
         return ExitStatus::OK.into();
     };
     eprintln!("dunlin: {error}");

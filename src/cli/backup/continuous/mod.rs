@@ -23,7 +23,7 @@ mod retention;
 mod tests;
 
 use crate::backup::{Backup, Restore, load_keys, master_keys};
-use crate::process::block_on::{block_on, cannot_start};
+use crate::process::block_on::block_on;
 use crate::process::exit::usage;
 use anyhow::Result;
 use std::path::Path;
@@ -32,7 +32,7 @@ use std::path::Path;
 pub(crate) fn follow(options: &Backup) -> Result<()> {
     let keys = master_keys(load_keys(options.encryption_key_file.as_slice())?);
     let session = options.cluster.session().map_err(usage)?.reading_restores();
-    block_on(follow::follow(options, session, keys)).map_err(|error| cannot_start(&error))?
+    block_on(follow::follow(options, session, keys))?
 }
 
 /// Runs `dunlin restore`, for a continuous backup or any other.
@@ -42,7 +42,7 @@ pub(crate) fn restore(options: &Restore) -> Result<()> {
         _ => return super::restore::run(options),
     };
     let keys = master_keys(load_keys(&options.encryption_key_file)?);
-    block_on(restore::restore(options, directory, keys)).map_err(|error| cannot_start(&error))?
+    block_on(restore::restore(options, directory, keys))?
 }
 
 /// Returns whether `path` is a directory with files of a continuous backup. Fails if it is an unreadable directory.

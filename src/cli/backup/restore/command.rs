@@ -6,7 +6,7 @@ use super::restorer::Restorer;
 use super::source::Source;
 use crate::backup::runs::Scratch;
 use crate::backup::{Restore, load_keys, marker, master_keys};
-use crate::process::block_on::{block_on, cannot_start};
+use crate::process::block_on::block_on;
 use crate::process::exit::usage;
 use crate::serve::migrate::check_directory;
 use anyhow::{Result, anyhow};
@@ -21,7 +21,7 @@ use std::path::Path;
 pub(in crate::backup) fn run(options: &Restore) -> Result<()> {
     if let Some(id) = &options.abandon {
         let session = options.cluster.session().map_err(usage)?;
-        block_on(marker::remove(&session, id)).map_err(|error| cannot_start(&error))??;
+        block_on(marker::remove(&session, id))??;
         return options.format.print(&json!({"abandoned": id}), "abandoned the restore; its keys were kept\n");
     }
     let path = options.backup.as_deref().ok_or_else(|| usage("give the path of a backup"))?;
@@ -65,9 +65,8 @@ fn restore_file(options: &Restore, path: &Path, encryption: Option<Encryption>) 
         let (_, summary) = restorer.apply().await?;
         Ok((json!({"contents": contents, "keys": summary}), format!("restored {description}: {summary}\n")))
     };
-    let (done, text) = block_on(restore)
-        .map_err(|error| cannot_start(&error))?
-        .map_err(|error| anyhow!("cannot restore into {}: {error}", options.cluster.url()))?;
+    let (done, text) =
+        block_on(restore)?.map_err(|error| anyhow!("cannot restore into {}: {error}", options.cluster.url()))?;
     options.format.print(&done, &text)
 }
 
