@@ -17,7 +17,6 @@ const AUTHORITIES: &str = "/admin/authorities";
 pub(crate) struct Trust {
     /// `None` if the accepted CAs are unknown.
     authorities: Option<Authorities>,
-    is_rotated: bool,
     revoked: Vec<String>,
 }
 
@@ -28,7 +27,7 @@ impl Trust {
         let revoked: RevokedNodes = admin.request(Method::GET, "/admin/revoked-nodes", None)?;
         let authorities: Authorities = admin.request(Method::GET, AUTHORITIES, None)?;
         let revoked = revoked.nodes.into_iter().map(|node| node.id).collect();
-        Ok(Trust { is_rotated: authorities.rotated, authorities: Some(authorities), revoked })
+        Ok(Trust { authorities: Some(authorities), revoked })
     }
 
     /// Unreadable directories are skipped, because the nodes may run on other machines or as another user.
@@ -41,14 +40,13 @@ impl Trust {
             }
         }
         let rules = PeerRules::of(&policies);
-        let is_rotated = rules.generation().is_some();
         let current = rules.authorities();
-        let authorities = is_rotated.then(|| Authorities {
+        let authorities = rules.generation().is_some().then(|| Authorities {
             rotated: true,
             issuers: current.keys().filter_map(|id| rules.nodes.get(id)).map(|keys| keys.name.clone()).collect(),
             certificates: current.into_values().collect(),
         });
-        Trust { authorities, is_rotated, revoked: rules.revoked.keys().map(NodeId::to_string).collect() }
+        Trust { authorities, revoked: rules.revoked.keys().map(NodeId::to_string).collect() }
     }
 
     /// Returns whether the accepted CAs are known.
@@ -58,7 +56,7 @@ impl Trust {
 
     /// Returns whether the cluster is known to have replaced its first CA.
     pub(crate) fn is_rotated(&self) -> bool {
-        self.is_rotated
+        self.authorities.as_ref().is_some_and(|authorities| authorities.rotated)
     }
 
     /// Returns whether `node` is known to be revoked.
@@ -82,12 +80,12 @@ impl Trust {
     /// Fails if the cluster is known to refuse `authority`, the CA in `directory`.
     pub(crate) fn check(&self, authority: &Authority, directory: &Path) -> Result<()> {
         let directory = directory.display();
-        let is_accepted = match &self.authorities {
-            Some(accepted) => is_listed(authority, &accepted.certificates)?,
-            // The file of a later CA also has the earlier CAs.
-            None => !self.is_rotated || certificates_in(authority.certificate_pem()).len() > 1,
+        let Some(accepted) = &self.authorities else {
+            eprintln!("note: the result works only if the cluster has not rotated this CA; --url checks that");
+            return Ok(());
         };
-        if !is_accepted && self.is_rotated {
+        let is_accepted = is_listed(authority, &accepted.certificates)?;
+        if !is_accepted && accepted.rotated {
             bail!(
                 "the cluster has rotated its CA and no longer accepts the one in {directory}; nothing was written. Copy \
                  ca.pem and ca-key.pem from the data directory of {} into {directory}, and repeat the command with --url",
@@ -96,9 +94,6 @@ impl Trust {
         }
         if !is_accepted {
             bail!("the CA in {directory} is not that of this cluster; nothing was written. Check --dir and --url");
-        }
-        if !self.is_known() {
-            eprintln!("note: the result works only if the cluster has not rotated this CA; --url checks that");
         }
         Ok(())
     }
