@@ -1,6 +1,6 @@
 //! The first line of a cluster backup. All further lines have the format of `dunlin export`.
 
-use crate::data::namespaces::Namespace;
+use crate::data::namespaces::{Namespace, NamespaceList};
 use crate::data::session::Session;
 use anyhow::{Result, anyhow, ensure};
 use dunlin_client::{Method, Request};
@@ -35,14 +35,6 @@ pub(crate) struct Manifest {
     pub(crate) prefix: Option<KeyPrefix>,
 }
 
-/// Like [`dunlin_api::Namespaces`], with the settings that this version does not know.
-#[derive(Deserialize)]
-struct Namespaces {
-    namespaces: Vec<Namespace>,
-    #[serde(default)]
-    inheritance: bool,
-}
-
 /// The number of items in a backup.
 #[derive(Debug, Serialize)]
 pub(crate) struct Contents {
@@ -63,7 +55,7 @@ impl Manifest {
     /// Like [`Self::fetch`], with known credentials.
     pub(crate) async fn fetch_with(session: &Session, credentials: StoredCredentials) -> Result<Manifest> {
         let created_at = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-        let Namespaces { namespaces, inheritance } = fetch_json(session, "/admin/namespaces").await?;
+        let NamespaceList { namespaces, inheritance } = fetch_json(session, "/admin/namespaces").await?;
         Ok(Manifest {
             created_at,
             credentials,

@@ -49,7 +49,7 @@ impl AdmissionCommand {
                 change(&admin, Method::DELETE, REVOKED_NODES, &node, "readmitted")
             }
             Self::Rotate(admin) => {
-                let rotated: Rotated = admin.request(Method::POST, "/admin/rotate", Some(String::new()))?;
+                let rotated: Rotated = admin.request(Method::POST, "/admin/rotate", None)?;
                 let authority = match rotated.authority {
                     true => "rotated the CA; each issuer writes its new ca.pem and ca-key.pem to its data directory",
                     false => "the CA is unchanged because nodes set tls.self_issued; replace it in their shared files",

@@ -107,7 +107,7 @@ impl Apply {
             }
         }
         self.change.confirm_plan()?;
-        let response: Applied = self.change.admin.request(Method::POST, &self.path(), Some(String::new()))?;
+        let response: Applied = self.change.admin.request(Method::POST, &self.path(), None)?;
         warn_if_blocked(&response);
         let version = response.layout_version;
         let text = format!("applied layout {version}; follow its progress with `dunlin cluster apply --wait`\n");
@@ -293,7 +293,7 @@ impl Apply {
         let mut first_attempt = Instant::now();
         let mut announced = String::new();
         loop {
-            let response = self.change.admin.send(Method::POST, path, Some(String::new()))?;
+            let response = self.change.admin.send(Method::POST, path, None)?;
             let may_retry =
                 response.status == StatusCode::SERVICE_UNAVAILABLE && first_attempt.elapsed() <= RETRY_TIMEOUT;
             match self.change.admin.parse::<Applied>(path, &response) {
@@ -319,7 +319,7 @@ pub(super) fn revert(change: &ChangeArgs) -> Result<()> {
     if change.force {
         change.confirm_force()?;
     }
-    let response: Applied = change.admin.request(Method::POST, &change.path("revert"), Some(String::new()))?;
+    let response: Applied = change.admin.request(Method::POST, &change.path("revert"), None)?;
     warn_if_blocked(&response);
     let version = response.layout_version;
     if change.wait {

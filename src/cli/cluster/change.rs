@@ -125,12 +125,12 @@ pub(super) fn abort(admin: &AdminArgs) -> Result<()> {
 }
 
 pub(super) fn pause(admin: &AdminArgs) -> Result<()> {
-    let response: Transfers = admin.request(Method::POST, "/admin/layout/pause", Some(String::new()))?;
+    let response: Transfers = admin.request(Method::POST, "/admin/layout/pause", None)?;
     admin.show(&response, "transfers paused; continue with `dunlin cluster resume`\n")
 }
 
 pub(super) fn resume(admin: &AdminArgs) -> Result<()> {
-    let response: Transfers = admin.request(Method::POST, "/admin/layout/resume", Some(String::new()))?;
+    let response: Transfers = admin.request(Method::POST, "/admin/layout/resume", None)?;
     admin.show(&response, "transfers resumed\n")
 }
 

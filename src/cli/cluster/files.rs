@@ -62,11 +62,7 @@ pub(crate) fn create(plan: &Plan, directory: &Path) -> Result<()> {
         write(&home.join(CERTIFICATE_FILE), WORLD_READABLE, issued.certificate_pem.as_bytes())?;
         write(&home.join(KEY_FILE), OWNER_ONLY, issued.key_pem.as_bytes())?;
         write(&home.join(SECRET_FILE), OWNER_ONLY, &secret)?;
-        if !node.https_names.is_empty() {
-            let issued = authority.issue_http(&node.https_names)?;
-            write(&home.join(HTTP_CERTIFICATE_FILE), WORLD_READABLE, issued.certificate_pem.as_bytes())?;
-            write(&home.join(HTTP_KEY_FILE), OWNER_ONLY, issued.key_pem.as_bytes())?;
-        }
+        write_https_files(&authority, &node.https_names, &home)?;
         write(&home.join(LAYOUT_FILE), WORLD_READABLE, layout.as_bytes())?;
         if plan.issuer.as_ref() == Some(&node.name) {
             write(&home.join(AUTHORITY_KEY_FILE), OWNER_ONLY, authority.key_pem().as_bytes())?;
@@ -93,12 +89,17 @@ pub(super) fn create_shared(plan: &Plan, directory: &Path) -> Result<()> {
     write(&directory.join(NODE_FILE), WORLD_READABLE, file_with(&heading, &plan.shared_settings()).as_bytes())?;
     write(&directory.join(SECRET_FILE), OWNER_ONLY, &rand::random::<[u8; 32]>())?;
     let names: BTreeSet<String> = plan.nodes.iter().flat_map(|node| node.https_names.clone()).collect();
-    if !names.is_empty() {
-        let issued = authority.issue_http(&Vec::from_iter(names))?;
-        write(&directory.join(HTTP_CERTIFICATE_FILE), WORLD_READABLE, issued.certificate_pem.as_bytes())?;
-        write(&directory.join(HTTP_KEY_FILE), OWNER_ONLY, issued.key_pem.as_bytes())?;
-    }
+    write_https_files(&authority, &Vec::from_iter(names), directory)?;
     write_cluster_files(plan, &layout, &authority, directory)
+}
+
+fn write_https_files(authority: &Authority, names: &[String], directory: &Path) -> Result<()> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    let issued = authority.issue_http(names)?;
+    write(&directory.join(HTTP_CERTIFICATE_FILE), WORLD_READABLE, issued.certificate_pem.as_bytes())?;
+    write(&directory.join(HTTP_KEY_FILE), OWNER_ONLY, issued.key_pem.as_bytes())
 }
 
 /// Writes the files at the top of the cluster directory, which completes it.

@@ -73,26 +73,26 @@ impl Plan {
         self.groups = file.groups(self.nodes.iter().map(|node| node.id));
     }
 
-    /// Returns the (setting, value) pairs of the modes that differ from the defaults.
-    fn mode_settings(&self) -> impl Iterator<Item = (&'static str, String)> {
+    /// Returns the (setting, value) pairs that describe the cluster. A mode appears only if it differs from the default.
+    fn cluster_settings(&self) -> Vec<(&'static str, String)> {
+        let mut settings = vec![
+            ("cluster.id", self.cluster.to_string()),
+            ("cluster.partitions", self.partitioning.count().to_string()),
+            ("cluster.replicas", self.replicas.to_string()),
+        ];
         let modes = [
             (self.consistency == Consistency::Strong, "cluster.consistency", "strong"),
             (self.durability == Durability::Memory, "storage.durability", "memory"),
             (self.sloppy, "defaults.sloppy", "true"),
         ];
-        modes.into_iter().filter(|(is_set, ..)| *is_set).map(|(_, name, value)| (name, value.into()))
+        settings.extend(modes.into_iter().filter(|(is_set, ..)| *is_set).map(|(_, name, value)| (name, value.into())));
+        settings
     }
 
     /// Returns the (setting, value) pairs for a configuration file that all nodes share.
     pub(super) fn shared_settings(&self) -> Vec<(&'static str, String)> {
-        let mut settings = vec![
-            ("cluster.id", self.cluster.to_string()),
-            ("cluster.partitions", self.partitioning.count().to_string()),
-            ("cluster.replicas", self.replicas.to_string()),
-            ("tls.authority_key", AUTHORITY_KEY_FILE.into()),
-            ("tls.self_issued", "true".into()),
-        ];
-        settings.extend(self.mode_settings());
+        let mut settings = vec![("tls.authority_key", AUTHORITY_KEY_FILE.into()), ("tls.self_issued", "true".into())];
+        settings.extend(self.cluster_settings());
         let first = self.nodes.first();
         settings.extend(first.map(|node| ("node.peer_address", format!("0.0.0.0:{}", node.address.port()))));
         if first.is_some_and(|node| !node.https_names.is_empty()) {
@@ -134,12 +134,9 @@ impl PlannedNode {
             ("node.zone", self.zone.clone()),
             ("node.seeds", seeds.join(",")),
             ("node.pid_file", "pid".into()),
-            ("cluster.id", plan.cluster.to_string()),
-            ("cluster.partitions", plan.partitioning.count().to_string()),
-            ("cluster.replicas", plan.replicas.to_string()),
             ("membership.address", self.membership_listener.to_string()),
         ];
-        settings.extend(plan.mode_settings());
+        settings.extend(plan.cluster_settings());
         if plan.issuer.as_ref() == Some(&self.name) {
             settings.push(("tls.authority_key", AUTHORITY_KEY_FILE.into()));
         }

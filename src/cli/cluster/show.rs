@@ -9,7 +9,7 @@ use dunlin_api::{
     self as api, BootstrapStatus, ClusterStatus, HintStatus, KeyPlacement, MemberState, NodeReport, NodeReports,
     TransferStatus, Unavailable,
 };
-use dunlin_client::{Method, key_path};
+use dunlin_client::{Method, escaped};
 use dunlin_model::base::KeyPrefix;
 use dunlin_model::ring::PartitionId;
 use dunlin_runtime::telemetry::progress::time_left;
@@ -73,11 +73,7 @@ impl Ring {
     pub(super) fn run(self) -> Result<()> {
         match &self.key {
             None => self.admin.print("/cluster/ring", ring_table),
-            Some(key) => {
-                let path = key_path(key.as_bytes());
-                let raw_key = path.strip_prefix("/kv/").unwrap_or(&path);
-                self.admin.print(&format!("/cluster/ring/{raw_key}"), preference_table)
-            }
+            Some(key) => self.admin.print(&format!("/cluster/ring/{}", escaped(key.as_bytes())), preference_table),
         }
     }
 }

@@ -126,10 +126,7 @@ impl WriteKinds {
 impl Batch {
     /// Returns whether a batch can write `entry`.
     pub(super) fn takes(entry: &Entry) -> bool {
-        matches!(
-            entry.siblings.as_slice(),
-            [Sibling { content: Content::Inline(value), metadata, .. }] if value.len() < MAX_BATCH_BYTES && fits_headers(metadata)
-        )
+        value_of(entry).is_some_and(|(sibling, value)| value.len() < MAX_BATCH_BYTES && fits_headers(&sibling.metadata))
     }
 
     /// Adds an entry that it [takes](Self::takes).

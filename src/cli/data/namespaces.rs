@@ -23,10 +23,12 @@ pub(crate) struct Namespace {
     pub(crate) settings: Map<String, Value>,
 }
 
-/// Like [`dunlin_api::NamespaceList`], with the settings that this version does not know.
+/// Like [`dunlin_api::NamespaceList`] and [`dunlin_api::Namespaces`], with the settings that this version does not know.
 #[derive(Deserialize)]
-struct NamespaceList {
-    namespaces: Vec<Namespace>,
+pub(crate) struct NamespaceList {
+    pub(crate) namespaces: Vec<Namespace>,
+    #[serde(default)]
+    pub(crate) inheritance: bool,
 }
 
 /// Changes of settings by prefix. A null removes a setting.

@@ -81,11 +81,7 @@ impl AdminArgs {
     /// A request for one of the [`LOCAL_PATHS`] goes to the first node that responds. If it is a read, it goes to another node
     /// if that one has failed since. Other requests also leave a node that is unavailable.
     pub(crate) fn send(&self, method: Method, path: &str, body: Option<String>) -> Result<Response> {
-        let request = Request::raw(method, path);
-        match body {
-            Some(body) => self.execute(path, request.body(body)),
-            None => self.execute(path, request),
-        }
+        self.execute(path, Request::raw(method, path).body(body.unwrap_or_default()))
     }
 
     fn execute(&self, path: &str, request: Request) -> Result<Response> {
