@@ -361,7 +361,7 @@ impl Node {
     /// Returns the position in `shards` for an input that needs no particular partition. If this is a part, the driver has
     /// already chosen it.
     fn position_for(&self, input: &Input) -> usize {
-        match self.sharding.route(input) {
+        match self.sharding.select_for(input) {
             Route::One(shard) if self.shards.len() > 1 => shard,
             _ => 0,
         }

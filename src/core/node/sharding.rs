@@ -72,19 +72,16 @@ impl Sharding {
         self.shards
     }
 
-    pub(super) fn route(&self, input: &Input) -> Route {
+    /// Returns the shard for a strong command or for an input of a listing, which need no particular partition.
+    pub(super) fn select_for(&self, input: &Input) -> Route {
         match input {
-            Input::Command { command, .. } => Route::One(self.of_request(command)),
-            Input::Store { shard, .. } => Route::One(*shard),
-            Input::Message { message, .. } => self.route_message(message),
             Input::Strong { request, command } => {
                 Route::One(self.preferred_for(&command.operation).unwrap_or_else(|| self.spread(*request)))
             }
             Input::List { request, .. } => Route::One(self.spread(*request)),
             Input::Listed { id, .. } => Route::One(self.of_id(*id)),
-            Input::Changes { .. } => Route::One(0),
-            Input::View(_) | Input::Relocated(_) | Input::Space(_) | Input::Tick => Route::All,
-            Input::Corrupted(_) | Input::ActorRotated { .. } | Input::Lost(_) => Route::All,
+            Input::Message { message, .. } => self.route_message(message),
+            _ => Route::All,
         }
     }
 

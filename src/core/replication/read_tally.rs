@@ -3,7 +3,7 @@
 use super::{KnownState, ReadReply};
 use bytes::Bytes;
 use dunlin_model::base::{HybridTime, NodeId, NodeMap};
-use dunlin_model::causal::{Content, DotSet, Filled, Outline, Version, WriteMode};
+use dunlin_model::causal::{Content, Filled, Outline, Version, WriteMode};
 use std::sync::Arc;
 
 /// Counts and merges the responses to one read.
@@ -85,11 +85,6 @@ impl ReadTally {
     /// Returns the state merged so far.
     pub fn merged(&self) -> &Filled {
         &self.merged
-    }
-
-    /// Returns the union of the contexts of all counted responses.
-    pub fn context(&self) -> &DotSet {
-        &self.merged.context
     }
 
     /// Returns the nodes whose live versions differ from the merged ones. Read repair sends them the merged state.

@@ -244,7 +244,7 @@ impl<T: Clone + Default> Entries<T> {
         let is_complete = |history: &&History<T>| history.start().is_some_and(|start| start <= offset);
         let offsets = &self.patterns.covering(pattern).find(is_complete)?.offsets;
         let unread = offsets.range(offsets.partition_point(|other| *other < offset)..);
-        Some(unread.filter_map(|offset| Some((*offset, self.keys.get_if(*offset, |key| pattern.matches_bytes(key))?))))
+        Some(unread.filter_map(|offset| Some((*offset, self.keys.get_if(*offset, |key| pattern.matches(key))?))))
     }
 }
 
@@ -285,7 +285,7 @@ mod tests {
                 }
                 let since = |pattern, from| {
                     let all = (0..).zip(&log).skip(from as usize);
-                    Vec::from_iter(all.filter(|(_, key)| KeyPattern::matches(pattern, key)))
+                    Vec::from_iter(all.filter(|(_, key)| KeyPattern::matches(pattern, key.as_bytes())))
                 };
                 let from = random.below(log.len() as u64 + 1);
                 if let Some(pattern) = patterns.get(random.below(5) as usize) {

@@ -129,7 +129,8 @@ mod tests {
                 map.get_or_insert_with(pattern, || pattern.clone());
             }
             for key in ["a", "ab", "abb", "abc", "ac", "baba", "bb", "c"].map(|text| Key::new(text).unwrap()) {
-                let expected: Vec<_> = patterns.iter().filter(|pattern| pattern.matches(&key)).cloned().collect();
+                let expected: Vec<_> =
+                    patterns.iter().filter(|pattern| pattern.matches(key.as_bytes())).cloned().collect();
                 assert!(map.matching(&key).eq(&expected));
                 let mut updated = Vec::new();
                 map.update_matching(&key, |pattern| updated.push(pattern.clone()));

@@ -70,13 +70,8 @@ impl KeyPattern {
         }
     }
 
-    /// Returns whether the pattern includes `key`.
-    pub fn matches(&self, key: &Key) -> bool {
-        self.matches_bytes(key.as_bytes())
-    }
-
-    /// Like [`Self::matches`], for the bytes of a key.
-    pub(crate) fn matches_bytes(&self, key: &[u8]) -> bool {
+    /// Returns whether the pattern includes the key with these bytes.
+    pub(crate) fn matches(&self, key: &[u8]) -> bool {
         match self {
             KeyPattern::Prefix(prefix) => key.starts_with(prefix),
             KeyPattern::Key(bytes) => key == bytes,
