@@ -1,9 +1,9 @@
 //! The [`Node`]: distributes inputs over its shards and handles the work that spans them.
 
-use super::anti_entropy::{BootstrapProgress, Transfer};
 use super::context::{ClientActivity, Context, Effect, Identity, Input, NodeConfig, NodeEvent};
 use super::coordinator::{ListingContext, Listings};
 use super::local::{HintBudget, LocalStore, ReadablePartitions};
+use super::partition_health::NodeStatus;
 use super::shard::Shard;
 use super::sharding::{Route, Sharding};
 use super::shutdown::{ExpiryChecks, MAX_SAVED_EXPIRIES, SavedState};
@@ -17,9 +17,8 @@ use dunlin_model::base::{Key, NodeId, Nodes, Now, Random, Time};
 use dunlin_model::causal::{Actor, DotSet};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{RecordLocation, RecordOwner, Recovered};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 /// One node of a cluster or, after [`Node::into_parts`], one of its shards.
 ///
@@ -58,29 +57,6 @@ pub struct NodeOptions {
     pub seed: u64,
     /// Intervals, timeouts and size limits.
     pub config: NodeConfig,
-}
-
-/// Summary of a node's state for status pages and metrics.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct NodeStatus {
-    /// Number and total bytes of the hints held for each target node.
-    pub hints: BTreeMap<NodeId, (u64, u64)>,
-    /// Partitions that do not count toward read quorums yet.
-    pub bootstrapping: Vec<PartitionId>,
-    /// How much data bootstrap has copied, and how much is left.
-    pub bootstrap: BootstrapProgress,
-    /// Number of owned partitions in which this node does not vote on strong keys yet. Zero if no key is strong.
-    pub missing_votes: usize,
-    /// Partitions whose strong keys have lost a write or most votes, and need a forced recovery.
-    pub needs_recovery: Vec<PartitionId>,
-    /// Whether the disk has stopped completing appends or reads.
-    pub is_disk_stalled: bool,
-    /// Bootstrap progress by source node.
-    pub transfers: BTreeMap<NodeId, Transfer>,
-    /// How long bootstrap has been stalled.
-    pub transfer_idle: Duration,
-    /// Partitions whose ownership or [`PartitionReport`] may have changed since the previous status, in any order.
-    pub changed_partitions: Vec<PartitionId>,
 }
 
 /// The recipient of an open call. See [`Node::open_calls`].
@@ -471,21 +447,7 @@ impl Node {
     pub fn status(&mut self) -> NodeStatus {
         let mut status = NodeStatus::default();
         for shard in &mut self.shards {
-            status.changed_partitions.extend(shard.update_health());
-            status.missing_votes += shard.health().missing_votes();
-            let bootstrapping = shard.health().bootstrapping();
-            status.bootstrap.add(&shard.bootstrap_progress(&bootstrapping));
-            status.bootstrapping.extend(bootstrapping);
-            status.needs_recovery.extend(shard.lost_strong_partitions());
-            status.is_disk_stalled |= shard.is_disk_stalled();
-            for (target, (count, bytes)) in shard.store().hints().by_target() {
-                let total = status.hints.entry(*target).or_default();
-                *total = (total.0 + count, total.1 + bytes);
-            }
-            for (source, transfer) in shard.transfers().sources() {
-                status.transfers.entry(*source).or_default().add(transfer);
-            }
-            status.transfer_idle = status.transfer_idle.max(shard.transfers().idle());
+            shard.add_status(&mut status);
         }
         status.bootstrapping.sort_unstable();
         status

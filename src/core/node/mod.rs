@@ -41,11 +41,12 @@ mod strong;
 mod tests;
 mod watch;
 
-pub use self::core::{Node, NodeOptions, NodeStatus, PartitionReport, WaitTarget};
+pub use self::core::{Node, NodeOptions, PartitionReport, WaitTarget};
 pub use anti_entropy::{BootstrapProgress, Transfer, TransferError, Volume};
 pub use context::{
     ClientActivity, Clients, Effect, Input, NodeConfig, NodeEvent, ReadKind, StoreResponse, transfer_cost,
 };
+pub use partition_health::NodeStatus;
 pub use sharding::{Route, Sharding};
 pub use strong::Preview;
 pub use watch::{Watch, WatchCursor, WatchEvent, WatchStart, changed_keys};

@@ -1,12 +1,38 @@
 //! Tracks the partitions of a shard that are not fully in service, so that a status need not visit the others.
 
+use super::anti_entropy::{BootstrapProgress, Transfer};
 use super::context::Context;
 use super::local::LocalStore;
 use super::strong::is_vote_missing;
 use crate::control::LiveLayouts;
+use dunlin_model::base::NodeId;
 use dunlin_model::ring::PartitionId;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Summary of a node's state for status pages and metrics.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct NodeStatus {
+    /// Number and total bytes of the hints held for each target node.
+    pub hints: BTreeMap<NodeId, (u64, u64)>,
+    /// Partitions that do not count toward read quorums yet.
+    pub bootstrapping: Vec<PartitionId>,
+    /// How much data bootstrap has copied, and how much is left.
+    pub bootstrap: BootstrapProgress,
+    /// Number of owned partitions in which this node does not vote on strong keys yet. Zero if no key is strong.
+    pub missing_votes: usize,
+    /// Partitions whose strong keys have lost a write or most votes, and need a forced recovery.
+    pub needs_recovery: Vec<PartitionId>,
+    /// Whether the disk has stopped completing appends or reads.
+    pub is_disk_stalled: bool,
+    /// Bootstrap progress by source node.
+    pub transfers: BTreeMap<NodeId, Transfer>,
+    /// How long bootstrap has been stalled.
+    pub transfer_idle: Duration,
+    /// Partitions whose ownership or [`super::PartitionReport`] may have changed since the previous status, in any order.
+    pub changed_partitions: Vec<PartitionId>,
+}
 
 /// The state of a shard's partitions at the last [`PartitionHealth::update`].
 #[derive(Debug, Default)]
@@ -17,8 +43,9 @@ pub(super) struct PartitionHealth {
 }
 
 impl PartitionHealth {
-    /// Checks the partitions that may have changed since the last call, and returns them. New layouts affect all.
-    pub(super) fn update(&mut self, cx: &Context, store: &mut LocalStore) -> Vec<PartitionId> {
+    /// Checks the partitions that may have changed since the last call, and adds them and the missing votes to `status`.
+    /// New layouts affect all. Returns the owned partitions that do not count toward read quorums yet, in ascending order.
+    pub(super) fn update(&mut self, cx: &Context, store: &mut LocalStore, status: &mut NodeStatus) -> Vec<PartitionId> {
         let mut changed = store.take_changed();
         if self.layouts.as_ref() != Some(&cx.view.layouts) {
             self.layouts = Some(Arc::clone(&cx.view.layouts));
@@ -36,16 +63,8 @@ impl PartitionHealth {
                 self.missing_votes.remove(&partition);
             }
         }
-        changed
-    }
-
-    /// Returns the owned partitions that do not count toward read quorums yet, in ascending order.
-    pub(super) fn bootstrapping(&self) -> Vec<PartitionId> {
+        status.changed_partitions.extend(changed);
+        status.missing_votes += self.missing_votes.len();
         self.bootstrapping.iter().copied().collect()
-    }
-
-    /// Returns the number of owned partitions in which this node does not vote on strong keys yet.
-    pub(super) fn missing_votes(&self) -> usize {
-        self.missing_votes.len()
     }
 }

@@ -36,10 +36,6 @@ impl ReplicaSync {
         }
     }
 
-    pub(super) fn sessions(&self) -> &SyncSessions {
-        &self.sessions
-    }
-
     pub(super) fn sessions_mut(&mut self) -> &mut SyncSessions {
         &mut self.sessions
     }

@@ -1,6 +1,5 @@
 //! The [`Shard`]: routes inputs, timers and storage completions to the components that handle them.
 
-use super::anti_entropy::{BootstrapProgress, TransferProgress};
 use super::context::{
     AntiEntropyTimer, Awaited, Context, Effect, ForwardId, Input, NodeEvent, Origin, StoreResponse, Timer,
 };
@@ -9,7 +8,7 @@ use super::handoff::Handoff;
 use super::local::{
     Change, Commit, Completion, Loaded, LoadedUpdates, LocalRead, LocalStore, MergeOrigin, ReadTag, Update,
 };
-use super::partition_health::PartitionHealth;
+use super::partition_health::{NodeStatus, PartitionHealth};
 use super::prefetch::prefetch_keys;
 use super::rate_control::RateControl;
 use super::replica::{Cleanup, Expiry, ReplicaService, discard_lost_records, refuse, respond_to_read, serve_read};
@@ -462,31 +461,27 @@ impl Shard {
         &self.store
     }
 
-    pub(super) fn transfers(&self) -> &TransferProgress {
-        self.sync.sessions().transfers()
-    }
-
-    /// Estimates the progress of bootstrap, given the result of [`PartitionHealth::bootstrapping`].
-    pub(super) fn bootstrap_progress(&mut self, bootstrapping: &[PartitionId]) -> BootstrapProgress {
-        self.sync.sessions_mut().bootstrap_progress(bootstrapping)
-    }
-
-    /// See [`PartitionHealth::update`].
-    pub(super) fn update_health(&mut self) -> Vec<PartitionId> {
-        self.health.update(&self.cx, &mut self.store)
-    }
-
-    pub(super) fn health(&self) -> &PartitionHealth {
-        &self.health
+    /// Adds this shard's part to the status of its node.
+    pub(super) fn add_status(&mut self, status: &mut NodeStatus) {
+        let bootstrapping = self.health.update(&self.cx, &mut self.store, status);
+        let sessions = self.sync.sessions_mut();
+        status.bootstrap.add(&sessions.bootstrap_progress(&bootstrapping));
+        status.bootstrapping.extend(bootstrapping);
+        status.needs_recovery.extend(self.strong.lost_partitions(&self.cx));
+        status.is_disk_stalled |= self.cx.disk.is_stalled();
+        for (target, (count, bytes)) in self.store.hints().by_target() {
+            let total = status.hints.entry(*target).or_default();
+            *total = (total.0 + count, total.1 + bytes);
+        }
+        for (source, transfer) in sessions.transfers().sources() {
+            status.transfers.entry(*source).or_default().add(transfer);
+        }
+        status.transfer_idle = status.transfer_idle.max(sessions.transfers().idle());
     }
 
     pub(super) fn missing_votes(&self) -> usize {
         let partitions = self.cx.shard_partitions().into_iter();
         partitions.filter(|partition| strong::is_vote_missing(&self.cx, &self.store, *partition)).count()
-    }
-
-    pub(super) fn lost_strong_partitions(&self) -> Vec<PartitionId> {
-        self.strong.lost_partitions(&self.cx)
     }
 
     pub(super) fn calls_to_peers(&self) -> impl Iterator<Item = (u64, NodeId)> {
@@ -496,10 +491,6 @@ impl Shard {
 
     pub(super) fn oldest_disk_operations(&self) -> impl Iterator<Item = u64> {
         self.cx.disk.oldest()
-    }
-
-    pub(super) fn is_disk_stalled(&self) -> bool {
-        self.cx.disk.is_stalled()
     }
 
     #[cfg(test)]

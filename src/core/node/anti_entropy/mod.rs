@@ -28,7 +28,6 @@ pub use progress::{BootstrapProgress, Volume};
 pub(crate) use session::SyncKind;
 pub(crate) use sessions::SyncSessions;
 pub(crate) use source::SyncSource;
-pub(crate) use transfer::TransferProgress;
 pub use transfer::{Transfer, TransferError};
 
 use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, QueryId};
