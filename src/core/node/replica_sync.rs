@@ -1,7 +1,7 @@
 //! Sequences the components that work on whole replicas: anti-entropy, bootstrap, layout changes and actor GC.
 
 use super::actor_gc::ActorGc;
-use super::anti_entropy::{AntiEntropy, Comparison, RestartCause, SyncKind, SyncSessions, SyncSource};
+use super::anti_entropy::{AntiEntropy, ClockDigests, RestartCause, SyncKind, SyncSessions, SyncSource};
 use super::context::{AntiEntropyTimer, Context, QueryId, SessionId};
 use super::coordinator::Coordinator;
 use super::local::{LocalStore, RestoredClock};
@@ -16,6 +16,7 @@ use dunlin_model::ring::PartitionId;
 /// Methods that can reset a clock take the [`Coordinator`], because its writes in progress rely on that clock.
 #[derive(Debug)]
 pub(super) struct ReplicaSync {
+    digests: ClockDigests,
     anti_entropy: AntiEntropy,
     sessions: SyncSessions,
     source: SyncSource,
@@ -27,6 +28,7 @@ pub(super) struct ReplicaSync {
 impl ReplicaSync {
     pub(super) fn new(cx: &Context) -> Self {
         Self {
+            digests: ClockDigests::default(),
             anti_entropy: AntiEntropy::default(),
             sessions: SyncSessions::new(cx),
             source: SyncSource::default(),
@@ -52,8 +54,9 @@ impl ReplicaSync {
         self.actor_gc.knows_current_epoch()
     }
 
+    /// Must be called whenever the shard's data or view may have changed.
     pub(super) fn invalidate_digests(&mut self) {
-        self.anti_entropy.invalidate_digests();
+        self.digests = ClockDigests::Changed;
     }
 
     /// Ends a session whose join record is durable.
@@ -74,14 +77,16 @@ impl ReplicaSync {
         message: AntiEntropyMessage,
     ) {
         match message {
-            AntiEntropyMessage::ClockDigest { session, digest } if self.anti_entropy.digest_matches(from, digest) => {
+            AntiEntropyMessage::ClockDigest { session, digest } if self.digests.matches(from, digest) => {
                 self.source.serve_clocks(cx, store, from, session, &[])
             }
             AntiEntropyMessage::ClockDigest { session, .. } => {
                 cx.send(&[from], AntiEntropyMessage::ClocksDiffer { session })
             }
             AntiEntropyMessage::ClocksDiffer { .. } => {
-                self.anti_entropy.on_digest_mismatch(cx, store, &self.sessions, &self.rebalance, from)
+                if self.digests.take_pending(from) {
+                    self.anti_entropy.query(cx, store, &self.sessions, &self.rebalance, from, &cx.owned_partitions());
+                }
             }
             AntiEntropyMessage::ClockQuery { session, clocks } => {
                 self.source.serve_clocks(cx, store, from, session, &clocks)
@@ -105,7 +110,7 @@ impl ReplicaSync {
         mut clocks: Vec<ClockReport>,
     ) {
         if !clocks.is_empty() {
-            self.anti_entropy.skip_next_digest();
+            self.digests.skip_next_round();
         }
         if self.actor_gc.sent_query(query) {
             return self.actor_gc.on_clocks(cx, store, from, source, &clocks);
@@ -146,7 +151,7 @@ impl ReplicaSync {
 
     /// Compares clocks with a peer. Other periodic work runs here too, so that an idle shard wakes up only once.
     fn run_anti_entropy_round(&mut self, cx: &mut Context, store: &mut LocalStore, coordinator: &mut Coordinator) {
-        if self.anti_entropy.start_round(cx, store) == Comparison::ByPartition {
+        if !self.digests.try_round(cx, store) {
             // The records that complete a replica or reset its clock may have failed to append, so retry them.
             self.sessions.complete_bootstraps(cx, store, &self.rebalance);
             self.reset_corrupt_partitions(cx, store, coordinator);

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(crate) const ROUNDS_PER_QUERY: u32 = 32;
 
 #[derive(Debug, Default)]
-pub(super) enum ClockDigests {
+pub(crate) enum ClockDigests {
     /// The data may have changed since the last round. Under load all digests would differ, so none is computed.
     #[default]
     Changed,
@@ -25,7 +25,7 @@ pub(super) enum ClockDigests {
 }
 
 #[derive(Debug)]
-pub(super) struct Digests {
+pub(crate) struct Digests {
     by_peer: BTreeMap<NodeId, u64>,
     /// Rounds until the next comparison by partition.
     rounds_left: u32,
@@ -33,43 +33,39 @@ pub(super) struct Digests {
     pending: BTreeSet<NodeId>,
 }
 
-/// How an anti-entropy round compares replicas.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Comparison {
-    ByDigest,
-    ByPartition,
-}
-
 impl ClockDigests {
-    pub(super) fn start_round(&mut self, cx: &mut Context, store: &LocalStore) -> Comparison {
+    /// Starts a round, and sends a digest if that suffices. Returns `false` if the caller must compare by partition instead.
+    pub(crate) fn try_round(&mut self, cx: &mut Context, store: &LocalStore) -> bool {
         match self {
             ClockDigests::Changed => *self = ClockDigests::Unchanged,
             ClockDigests::Computed(digests) if digests.rounds_left > 0 => {
                 digests.rounds_left -= 1;
                 digests.send(cx);
-                return Comparison::ByDigest;
+                return true;
             }
             ClockDigests::Computed(_) | ClockDigests::Unchanged => {
                 *self = Digests::compute(cx, store).map_or(ClockDigests::Unchanged, ClockDigests::Computed)
             }
         }
-        Comparison::ByPartition
+        false
     }
 
-    pub(super) fn skip_next_round(&mut self) {
+    /// Makes the next round compare by partition. A digest would only cost a round trip until a known difference is
+    /// repaired.
+    pub(crate) fn skip_next_round(&mut self) {
         if let ClockDigests::Computed(digests) = self {
             digests.rounds_left = 0;
         }
     }
 
     /// Without computed digests this returns `false`, because serving a clock query is as cheap as computing them.
-    pub(super) fn matches(&self, peer: NodeId, digest: u64) -> bool {
+    pub(crate) fn matches(&self, peer: NodeId, digest: u64) -> bool {
         matches!(self, ClockDigests::Computed(own) if own.by_peer.get(&peer) == Some(&digest))
     }
 
     /// Stops waiting for `peer` to respond to a digest, and returns whether a response was expected. Returns `false`
     /// after a local change, because the next round then compares every partition anyway.
-    pub(super) fn take_pending(&mut self, peer: NodeId) -> bool {
+    pub(crate) fn take_pending(&mut self, peer: NodeId) -> bool {
         match self {
             ClockDigests::Computed(digests) => digests.pending.remove(&peer),
             ClockDigests::Changed | ClockDigests::Unchanged => false,

@@ -21,7 +21,7 @@ mod source;
 mod transfer;
 
 pub(crate) use bootstrap::RestartCause;
-pub(crate) use digests::Comparison;
+pub(crate) use digests::ClockDigests;
 #[cfg(test)]
 pub(crate) use digests::ROUNDS_PER_QUERY;
 pub use progress::{BootstrapProgress, Volume};
@@ -34,8 +34,7 @@ use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, QueryId};
 use crate::node::local::LocalStore;
 use crate::node::rebalance::Rebalance;
 use crate::replication::{AntiEntropyMessage, ClockEntry, ClockNeed, ClockReport};
-use bootstrap::{Bootstrap, is_bootstrap_paused};
-use digests::ClockDigests;
+use bootstrap::is_bootstrap_paused;
 use divergence::{Compared, DataCheck, Divergence};
 use dunlin_model::base::NodeId;
 use dunlin_model::ring::PartitionId;
@@ -50,7 +49,6 @@ const MAX_QUERIES: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct AntiEntropy {
     queries: BTreeMap<QueryId, Query>,
-    digests: ClockDigests,
     divergence: Divergence,
 }
 
@@ -65,44 +63,11 @@ struct Query {
 }
 
 impl AntiEntropy {
-    /// Starts a round. If a digest suffices, sends it. Otherwise the caller must call [`AntiEntropy::query_peers`].
-    pub(crate) fn start_round(&mut self, cx: &mut Context, store: &LocalStore) -> Comparison {
-        self.digests.start_round(cx, store)
-    }
-
     /// Sets the timer for the next round, with jitter.
     pub(crate) fn schedule_round(cx: &mut Context) {
         let interval = cx.config.anti_entropy_interval;
         let jitter = Duration::from_micros(cx.random.below(interval.as_micros() as u64 / 4 + 1));
         cx.timers.set(cx.now.time + interval + jitter, AntiEntropyTimer::Round);
-    }
-
-    /// Must be called whenever the shard's data or view may have changed.
-    pub(crate) fn invalidate_digests(&mut self) {
-        self.digests = ClockDigests::Changed;
-    }
-
-    /// Makes the next round compare by partition. A digest would only cost a round trip until a known difference is
-    /// repaired.
-    pub(crate) fn skip_next_digest(&mut self) {
-        self.digests.skip_next_round();
-    }
-
-    pub(crate) fn digest_matches(&self, peer: NodeId, digest: u64) -> bool {
-        self.digests.matches(peer, digest)
-    }
-
-    pub(crate) fn on_digest_mismatch(
-        &mut self,
-        cx: &mut Context,
-        store: &mut LocalStore,
-        sessions: &SyncSessions,
-        rebalance: &Rebalance,
-        peer: NodeId,
-    ) {
-        if self.digests.take_pending(peer) {
-            self.query(cx, store, sessions.bootstrap(), rebalance, peer, &cx.owned_partitions());
-        }
     }
 
     /// Queries one random peer for all shared partitions, and every peer for those being bootstrapped or handed over.
@@ -125,7 +90,7 @@ impl AntiEntropy {
         for peer in peers {
             let partitions = if Some(peer) == chosen { &owned } else { &urgent };
             if !partitions.is_empty() {
-                self.query(cx, store, sessions.bootstrap(), rebalance, peer, partitions);
+                self.query(cx, store, sessions, rebalance, peer, partitions);
             }
         }
     }
@@ -161,7 +126,7 @@ impl AntiEntropy {
             by_source.entry(peer).or_default().push(partition);
         }
         for (peer, partitions) in by_source {
-            self.query(cx, store, bootstrap, rebalance, peer, &partitions);
+            self.query(cx, store, sessions, rebalance, peer, &partitions);
         }
     }
 
@@ -174,16 +139,16 @@ impl AntiEntropy {
         rebalance: &Rebalance,
     ) {
         for (peer, partitions) in sessions.take_backlog(cx) {
-            self.query(cx, store, sessions.bootstrap(), rebalance, peer, &partitions);
+            self.query(cx, store, sessions, rebalance, peer, &partitions);
         }
     }
 
     /// Sends a clock query for those of `partitions` that `peer` also owns.
-    fn query(
+    pub(crate) fn query(
         &mut self,
         cx: &mut Context,
         store: &mut LocalStore,
-        bootstrap: &Bootstrap,
+        sessions: &SyncSessions,
         rebalance: &Rebalance,
         peer: NodeId,
         partitions: &[PartitionId],
@@ -192,8 +157,8 @@ impl AntiEntropy {
         let mut compared = Vec::new();
         for &partition in partitions.iter().filter(|partition| cx.view.layouts.is_replica(**partition, peer)) {
             let replica = store.replica(partition);
-            let is_synced =
-                replica.is_complete() || bootstrap.source_state(partition, peer) == Some(SourceState::Complete);
+            let is_synced = replica.is_complete()
+                || sessions.bootstrap().source_state(partition, peer) == Some(SourceState::Complete);
             let need = if is_synced && !rebalance.awaits_handover(cx, partition) {
                 ClockNeed::IfDifferent
             } else {
