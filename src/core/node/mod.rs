@@ -28,7 +28,6 @@ mod core;
 mod handoff;
 mod local;
 mod partition_health;
-mod prefetch;
 mod rate_control;
 mod rebalance;
 mod replica;

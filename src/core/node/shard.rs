@@ -6,10 +6,9 @@ use super::context::{
 use super::coordinator::Coordinator;
 use super::handoff::Handoff;
 use super::local::{
-    Change, Commit, Completion, Loaded, LoadedUpdates, LocalRead, LocalStore, MergeOrigin, ReadTag, Update,
+    Change, Commit, Completion, Found, Loaded, LoadedUpdates, LocalStore, MergeOrigin, ReadTag, Update,
 };
 use super::partition_health::{NodeStatus, PartitionHealth};
-use super::prefetch::prefetch_keys;
 use super::rate_control::RateControl;
 use super::replica::{Cleanup, Expiry, ReplicaService, discard_lost_records, refuse, respond_to_read, serve_read};
 use super::replica_sync::ReplicaSync;
@@ -18,8 +17,8 @@ use super::strong::{self, SharedTransactions, Strong};
 use super::watch::ChangeLog;
 use crate::control::View;
 use crate::replication::{
-    AntiEntropyMessage, Failure, Forwarding, KeyKind, KeyRoute, Message, PullRequest, Refusal, RequestId,
-    StrongMessage, StrongResponse,
+    AntiEntropyMessage, Failure, Forwarding, KeyKind, KeyRoute, Message, PullRequest, ReadRequest, Refusal,
+    ReplicateRequest, RequestId, StrongMessage, StrongResponse,
 };
 use dunlin_model::base::limits::MAX_EPOCH;
 use dunlin_model::base::{NodeId, Now, Time};
@@ -282,13 +281,13 @@ impl Shard {
             StoreResponse::ReadFailed => self.store.on_read(&mut self.cx, id, None),
         };
         match loaded {
-            Some(Loaded::Read(read)) => self.on_local_read(read),
+            Some(Loaded::Read(partition, tag, found)) => self.on_local_read(partition, tag, found),
             Some(Loaded::Updates(updates)) => {
                 // If this read has ended a stall, the writes that waited for it must not be refused.
                 self.cx.observe_disk(self.store.oldest_append(), self.store.loads().oldest());
                 self.on_updates_loaded(updates);
             }
-            Some(Loaded::Hint(hint)) => self.handoff.on_hint_loaded(&mut self.cx, &mut self.store, hint),
+            Some(Loaded::Hint(delivery, hint)) => self.handoff.send_hint(&mut self.cx, &mut self.store, delivery, hint),
             None => {}
         }
     }
@@ -334,9 +333,8 @@ impl Shard {
         }
     }
 
-    fn on_local_read(&mut self, read: LocalRead) {
+    fn on_local_read(&mut self, partition: PartitionId, tag: ReadTag, found: Found) {
         let Self { cx, store, .. } = self;
-        let LocalRead { partition, tag, found } = read;
         match tag {
             ReadTag::Peer(read) => respond_to_read(cx, read, found),
             ReadTag::Coordinator(id) => self.coordinator.on_local_read(cx, store, id, found),
@@ -448,9 +446,20 @@ impl Shard {
         if self.cx.me.actor.is_provisional() { actor.provisional() } else { actor }
     }
 
-    /// Loads the state of the keys that `inputs` refer to into the CPU cache.
+    /// Loads the state of the keys that `inputs` refer to into the CPU cache, so that their cache misses overlap.
     pub(super) fn prefetch(&self, inputs: &[Input]) {
-        prefetch_keys(&self.cx, &self.store, &self.coordinator, inputs);
+        let mut appended = self.store.appended_keys();
+        let keys = inputs.iter().filter_map(|input| match input {
+            Input::Store { response: StoreResponse::Appended { .. }, .. } => appended.next().flatten(),
+            Input::Command { command, .. } => Some(&command.key),
+            Input::Message { message, .. } => match message {
+                Message::Read(ReadRequest { key, .. }) | Message::Replicate(ReplicateRequest { key, .. }) => Some(key),
+                Message::ReadResponse { request: RequestId::Write(id), .. } => self.coordinator.key_of(*id),
+                _ => None,
+            },
+            _ => None,
+        });
+        self.store.prefetch(self.cx.view.layout(), keys);
     }
 
     pub(super) fn deadline(&self) -> Time {

@@ -422,13 +422,6 @@ impl Idempotency {
 }
 
 impl Transaction {
-    /// See [`Idempotency::limit`].
-    pub(crate) fn limit_record(&mut self) {
-        if let Some(idempotency) = &mut self.idempotency {
-            idempotency.limit();
-        }
-    }
-
     /// Returns the operations of both branches.
     pub fn operations(&self) -> impl Iterator<Item = &(Key, KeyOperation)> + Clone {
         self.then.iter().chain(&self.otherwise)

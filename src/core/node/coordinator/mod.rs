@@ -29,6 +29,7 @@ use crate::replication::{
     Command, Eligibility, Failure, Forwarding, Operation, Outcome, ReadId, ReadReply, RequestId, StoreReply, TallyRow,
     WriteId,
 };
+use context_read::ContextRead;
 use copies::{Copies, NewVersion};
 use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
 use dunlin_model::base::{IdMap, Key, NodeId};
@@ -218,16 +219,12 @@ impl Coordinator {
         match timer {
             CoordinatorTimer::WriteDeadline(id) => self.step_write(cx, id, |write, _, _| Err(write.timeout_failure())),
             CoordinatorTimer::WriteContexts(id) => {
-                self.step_write(cx, id, |write, cx, clock| write.on_contexts_late(cx, store, clock))
+                self.step_write(cx, id, |write, cx, clock| write.read_contexts(cx, store, clock, ContextRead::on_timer))
             }
             CoordinatorTimer::WriteHint(id) => {
                 self.step_copies(cx, id, |copies, cx, version| copies.on_acks_late(cx, store, version))
             }
-            CoordinatorTimer::WriteResend(id) => {
-                if let Some(write) = self.writes.get_mut(&id) {
-                    write.resend(cx);
-                }
-            }
+            CoordinatorTimer::WriteResend(id) => self.resend(cx, id, Copies::resend_to_outdated),
             CoordinatorTimer::ReadDeadline(id) => self.step_read(id, |read| read.on_deadline(cx)),
             CoordinatorTimer::ReadHedge(id) => self.step_read(id, |read| read.hedge(cx, store)),
             CoordinatorTimer::ForwardDeadline(id) => {
@@ -278,9 +275,9 @@ impl Coordinator {
             RequestId::Read(id) | RequestId::ChunkRead(id) => {
                 self.step_read(id, |read| read.on_response(cx, store, from, reply))
             }
-            RequestId::Write(id) | RequestId::BackgroundWrite(id) => {
-                self.step_write(cx, id, |write, cx, clock| write.on_context(cx, store, clock, from, reply))
-            }
+            RequestId::Write(id) | RequestId::BackgroundWrite(id) => self.step_write(cx, id, |write, cx, clock| {
+                write.read_contexts(cx, store, clock, |read, cx, key| read.on_response(cx, key, from, reply))
+            }),
             RequestId::Probe(id) => self.forwards.on_probe_response(cx, from, ForwardId(id)),
             RequestId::Recheck(..) | RequestId::Handoff(_) | RequestId::ActorGc(_) => {}
             RequestId::Strong(_) | RequestId::StrongChange(_) => {}
@@ -327,7 +324,7 @@ impl Coordinator {
             Ok(())
         });
         if !rebuilt.is_empty() {
-            self.recheck(cx, id);
+            self.resend(cx, id, Copies::recheck_unconfirmed);
         }
     }
 
@@ -344,7 +341,7 @@ impl Coordinator {
         reply: StoreReply,
     ) {
         self.step_copies(cx, id, |copies, cx, version| copies.on_response(cx, store, version, from, reply));
-        self.recheck(cx, id);
+        self.resend(cx, id, Copies::recheck_unconfirmed);
     }
 
     pub(crate) fn on_recheck_response(
@@ -358,12 +355,13 @@ impl Coordinator {
         // After a refusal, the copy stays uncounted.
         let StoreReply::Durable { actor, rebuilt } = reply else { return };
         self.step_copies(cx, id, |copies, cx, _| copies.on_recheck_acknowledged(cx, (from, actor), recheck, rebuilt));
-        self.recheck(cx, id);
+        self.resend(cx, id, Copies::recheck_unconfirmed);
     }
 
-    fn recheck(&mut self, cx: &mut Context, id: WriteId) {
+    /// Runs a step that sends a write again, if the client is still waiting.
+    fn resend(&mut self, cx: &mut Context, id: WriteId, step: impl FnOnce(&mut Copies, &mut Context, &NewVersion)) {
         if let Some(write) = self.writes.get_mut(&id).filter(|write| write.origin().is_some()) {
-            write.with_copies(cx, Copies::recheck_unconfirmed);
+            write.with_copies(cx, step);
         }
     }
 

@@ -160,28 +160,8 @@ impl Write {
             && conflicts_of(&cx.view, &self.key) != Conflicts::Siblings
     }
 
-    pub(super) fn on_context(
-        &mut self,
-        cx: &mut Context,
-        store: &mut LocalStore,
-        clock: &mut HybridClock,
-        from: NodeId,
-        reply: ReadReply,
-    ) -> Result<(), Failure> {
-        self.read_contexts(cx, store, clock, |read, cx, key| read.on_response(cx, key, from, reply))
-    }
-
-    pub(super) fn on_contexts_late(
-        &mut self,
-        cx: &mut Context,
-        store: &mut LocalStore,
-        clock: &mut HybridClock,
-    ) -> Result<(), Failure> {
-        self.read_contexts(cx, store, clock, ContextRead::on_timer)
-    }
-
     /// Runs one step of the context read. When the read is done, moves on to load the key.
-    fn read_contexts(
+    pub(super) fn read_contexts(
         &mut self,
         cx: &mut Context,
         store: &mut LocalStore,
@@ -449,13 +429,6 @@ impl Write {
             && self.copies.is_sent()
         {
             step(&mut self.copies, cx, version);
-        }
-    }
-
-    /// Resends the write to owners that had an outdated layout, if the client is still waiting.
-    pub(super) fn resend(&mut self, cx: &mut Context) {
-        if self.origin.is_some() {
-            self.with_copies(cx, Copies::resend_to_outdated);
         }
     }
 

@@ -5,7 +5,7 @@
 
 use crate::node::context::{Context, NodeEvent, Reservation, Timer, TransferWindows, transfer_cost};
 use crate::node::local::{
-    Change, Commit, Completion, Hint, HintDelivery, LoadedHint, LocalStore, Merge, MergeOrigin, Merged, UpdateError,
+    Change, Commit, Completion, Hint, HintDelivery, LocalStore, Merge, MergeOrigin, Merged, UpdateError,
 };
 use crate::replication::{HandoffId, Message, Refusal, ReplicateRequest, RequestId, StoreReply};
 use dunlin_model::base::NodeId;
@@ -179,9 +179,15 @@ impl Handoff {
     }
 
     /// Sends a hint to its target, or merges it locally if this node has become an owner.
-    pub(crate) fn on_hint_loaded(&mut self, cx: &mut Context, store: &mut LocalStore, loaded: LoadedHint) {
-        let LoadedHint { delivery: HintDelivery { id, sequence, target }, body: HintBody { key, state, dots, .. } } =
-            loaded;
+    pub(crate) fn send_hint(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        delivery: HintDelivery,
+        body: HintBody,
+    ) {
+        let HintDelivery { id, sequence, target } = delivery;
+        let HintBody { key, state, dots, .. } = body;
         if target == cx.me.node {
             if let Some(partition) = store.hints().get(sequence).map(Hint::partition)
                 && let Some(result) =

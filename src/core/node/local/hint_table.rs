@@ -45,10 +45,6 @@ impl HintBudget {
         Self { limit_bytes, used_bytes: Arc::default() }
     }
 
-    fn has_capacity(&self) -> bool {
-        self.used_bytes.load(Ordering::Relaxed) < self.limit_bytes
-    }
-
     /// Records that the size of one shard's hints has changed from `before` to `after` bytes.
     fn update(&self, before: u64, after: u64) {
         if after >= before {
@@ -78,7 +74,7 @@ impl HintTable {
 
     /// Returns whether another hint may be stored. At the limit new hints are refused; existing ones are never evicted.
     pub(crate) fn has_capacity(&self) -> bool {
-        self.budget.has_capacity()
+        self.budget.used_bytes.load(Ordering::Relaxed) < self.budget.limit_bytes
     }
 
     /// Returns the size of the hints in the log and in memory together.

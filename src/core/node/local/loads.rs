@@ -6,9 +6,7 @@
 
 use super::hint::Hint;
 use super::hint_table::HintTable;
-use super::operations::{
-    Base, Found, HintDelivery, Loaded, LoadedHint, LoadedUpdates, LocalRead, PeerRead, ReadTag, Update, UpdateError,
-};
+use super::operations::{Base, Found, HintDelivery, Loaded, LoadedUpdates, PeerRead, ReadTag, Update, UpdateError};
 use super::replica::{Candidates, Replica};
 use super::replicas::Replicas;
 use crate::node::context::{Context, Effect, NodeEvent, ReadKind};
@@ -256,12 +254,10 @@ impl Loads {
                     Some((key, _)) => (tag, self.read_key(cx, replicas, partition, &key, tag)?),
                 }
             }
-            Purpose::DeliverHint(delivery) => {
-                return Some(Loaded::Hint(LoadedHint { delivery, body: hint_of(record?)? }));
-            }
+            Purpose::DeliverHint(delivery) => return Some(Loaded::Hint(delivery, hint_of(record?)?)),
             Purpose::ReadHint { read, .. } => self.add_hint(read, record.and_then(hint_of))?,
         };
-        Some(Loaded::Read(LocalRead { partition, tag, found }))
+        Some(Loaded::Read(partition, tag, found))
     }
 
     fn finish_updates(
@@ -333,7 +329,7 @@ impl Loads {
             Purpose::Update(key) if has_moved(key) => return self.reload_updates(cx, replicas, partition, key.clone()),
             Purpose::Read(key, tag) if has_moved(key) => {
                 let found = self.read_key(cx, replicas, partition, key, *tag)?;
-                return Some(Loaded::Read(LocalRead { partition, tag: *tag, found }));
+                return Some(Loaded::Read(partition, *tag, found));
             }
             Purpose::DeliverHint(HintDelivery { sequence, .. }) | Purpose::ReadHint { sequence, .. } => {
                 let is_new =
@@ -353,7 +349,7 @@ impl Loads {
             Purpose::DeliverHint(_) => return None,
             Purpose::ReadHint { read, .. } => self.add_hint(read, None)?,
         };
-        Some(Loaded::Read(LocalRead { partition, tag, found }))
+        Some(Loaded::Read(partition, tag, found))
     }
 }
 

@@ -23,8 +23,8 @@ pub(crate) use hash_range::HashRange;
 pub(crate) use hint::Hint;
 pub(crate) use hint_table::{HintBudget, HintTable};
 pub(crate) use operations::{
-    Base, Found, HintDelivery, Loaded, LoadedHint, LoadedUpdates, LocalRead, Merge, MergeOrigin, Merged, PeerRead,
-    ReadTag, Update, UpdateError, adds_value, sibling_count,
+    Base, Found, HintDelivery, Loaded, LoadedUpdates, Merge, MergeOrigin, Merged, PeerRead, ReadTag, Update,
+    UpdateError, adds_value, sibling_count,
 };
 pub(crate) use readable::ReadablePartitions;
 pub(crate) use replica::Replica;

@@ -63,16 +63,9 @@ impl Found {
 /// An operation that a disk read has completed.
 #[derive(Debug)]
 pub(crate) enum Loaded {
-    Read(LocalRead),
+    Read(PartitionId, ReadTag, Found),
     Updates(LoadedUpdates),
-    Hint(LoadedHint),
-}
-
-#[derive(Debug)]
-pub(crate) struct LocalRead {
-    pub(crate) partition: PartitionId,
-    pub(crate) tag: ReadTag,
-    pub(crate) found: Found,
+    Hint(HintDelivery, HintBody),
 }
 
 /// The updates that waited for a key to be read, in arrival order.
@@ -90,12 +83,6 @@ pub(crate) struct HintDelivery {
     pub(crate) id: HandoffId,
     pub(crate) sequence: Sequence,
     pub(crate) target: NodeId,
-}
-
-#[derive(Debug)]
-pub(crate) struct LoadedHint {
-    pub(crate) delivery: HintDelivery,
-    pub(crate) body: HintBody,
 }
 
 /// An update that is waiting for its key to be read.

@@ -88,8 +88,10 @@ impl<T: Clone + Default> From<Entries<T>> for SavedEntries<T> {
 impl<T: Clone + Default> From<SavedEntries<T>> for Entries<T> {
     fn from(SavedEntries { patterns, pattern_bytes, keys, max_bytes, .. }: SavedEntries<T>) -> Self {
         let patterns = patterns.map(|history| history.map(|keys| keys.into_keys().collect()));
-        let keys = keys.into_iter().map(|(offset, key, _)| (offset, key)).collect();
-        let mut entries = Entries { patterns, pattern_bytes, keys, ..Entries::new(max_bytes) };
+        let mut entries = Entries { patterns, pattern_bytes, ..Entries::new(max_bytes) };
+        for (offset, key, _) in keys {
+            entries.keys.push(offset, &key);
+        }
         entries.recount();
         entries
     }

@@ -113,16 +113,6 @@ impl KeyQueue {
     }
 }
 
-impl FromIterator<(u64, Key)> for KeyQueue {
-    fn from_iter<I: IntoIterator<Item = (u64, Key)>>(keys: I) -> KeyQueue {
-        let mut queue = KeyQueue::default();
-        for (offset, key) in keys {
-            queue.push(offset, &key);
-        }
-        queue
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

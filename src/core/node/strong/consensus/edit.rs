@@ -1,8 +1,8 @@
 //! Applies steps to a register. This is the state machine that CASPaxos replicates.
 
 use super::evaluate::{
-    Changes, Evaluated, Values, check_condition, evaluate_once, has_expired, newest_value, record_bytes, record_once,
-    sole_value, stamp, write_result,
+    Changes, Evaluated, Values, check_condition, evaluate_once, newest_value, record_bytes, record_once, sole_value,
+    stamp, write_result,
 };
 use super::lock_guard::check_change;
 use super::recorder::{Recorder, earlier_writer};
@@ -166,7 +166,7 @@ impl Edit {
     /// return it later (strong-expiry rule). A locked value does not expire until it is released.
     fn value_of(&mut self, key: &Key) -> Option<Version> {
         let version = sole_value(&*self.current(key)?, self.wall).ok().flatten()?;
-        if has_expired(&version, self.wall) && !self.register.locks.contains_key(key) {
+        if version.content.has_expired(self.wall) && !self.register.locks.contains_key(key) {
             let revision = self.next_revision();
             if let Some(history) = self.view.history_of(key) {
                 self.recorder.on_expiry(history, key, &version, revision);

@@ -212,7 +212,7 @@ pub(super) fn sole_value(state: &Filled, wall: WallTime) -> Result<Option<Versio
     }
     let view = KeyView::new(state.clone(), wall, &Namespace::default());
     match view.values.as_slice() {
-        [] => Ok(ordinary.find(|version| has_expired(version, wall)).cloned()),
+        [] => Ok(ordinary.find(|version| version.content.has_expired(wall)).cloned()),
         [_, _, ..] if !view.newest_wins => {
             let is_shown = |dot: Dot| view.values.iter().any(|sibling| sibling.dots.contains(&dot));
             let versions: Versions = ordinary.filter(|version| is_shown(version.dot)).cloned().collect();
@@ -227,10 +227,6 @@ pub(super) fn sole_value(state: &Filled, wall: WallTime) -> Result<Option<Versio
 pub(super) fn newest_value(state: &Filled, wall: WallTime) -> Option<Version> {
     let newest = |all: Box<Filled>| all.versions.into_iter().max_by_key(|version| version.content.written_at);
     sole_value(state, wall).unwrap_or_else(newest)
-}
-
-pub(crate) fn has_expired(version: &Version, wall: WallTime) -> bool {
-    version.content.has_expired(wall)
 }
 
 pub(crate) fn stamp(content: NewContent, before: Option<&Version>, wall: WallTime) -> Arc<Content> {

@@ -4,7 +4,7 @@
 //! the hold.
 
 use super::edit::Edit;
-use super::evaluate::{has_expired, read_result};
+use super::evaluate::read_result;
 use super::executor::Io;
 use super::proposal::Proposal;
 use crate::replication::{Hold, Outcome, Step, StepResult};
@@ -154,7 +154,7 @@ fn describe(id: u64, register: &Register, prefix: &[u8], wall: WallTime) -> Step
         let Some(change) = &write.change else { continue };
         let version = change.version();
         bytes += change.bytes();
-        let is_expired = version.as_ref().is_some_and(|version| has_expired(version, wall));
+        let is_expired = version.as_ref().is_some_and(|version| version.content.has_expired(wall));
         if bytes > MAX_PENDING_BYTES || is_expired || !write.supersedes_all() {
             hold.unstored.push(key.clone());
         } else {

@@ -1,6 +1,5 @@
 //! A client request in progress: sends steps to proposers, and resolves the locks that block them.
 
-use super::evaluate::has_expired;
 use super::executor::{Call, Io, OpenStep};
 use super::read::{self, KeyState};
 use crate::replication::{
@@ -486,7 +485,8 @@ impl Request {
     /// Reads from a quorum, and through the proposer if that fails or is late. A late read continues, because a large
     /// value may be in transit.
     async fn read_state(&self, key: &Key) -> Result<KeyState, Failure> {
-        let is_live = |state: &KeyState| !state.version.as_ref().is_some_and(|v| has_expired(v, self.io.now().wall));
+        let is_live =
+            |state: &KeyState| !state.version.as_ref().is_some_and(|v| v.content.has_expired(self.io.now().wall));
         let mut read = pin!(read::read_key(&self.io, key, self.deadline).map(|state| state.filter(is_live)).fuse());
         let late = self.io.after(self.remaining() / 4);
         if let Either::Left((Some(state), _)) = select(&mut read, pin!(self.io.sleep_until(late))).await {

@@ -4,7 +4,6 @@
 //! a limit, one batch of them would fill the queues of all replicas, and the rounds of all partitions would time out and repeat.
 
 use super::edit::Edit;
-use super::evaluate::has_expired;
 use super::executor::{Io, lock};
 use super::handle::{Input, ProposerHandle};
 use super::proposal::Proposal;
@@ -184,7 +183,7 @@ fn copied_bytes(io: &Io, edit: &Edit, step: &Step) -> (Option<u64>, usize) {
     match step {
         Step::Execute(transaction) => transaction.operations().for_each(|(key, operation)| add(key, operation)),
         Step::Update(update) => add(&update.key, &update.operation),
-        Step::Get(key) if !edit.loaded(key).iter().any(|old| has_expired(old, io.now().wall)) => {}
+        Step::Get(key) if !edit.loaded(key).iter().any(|old| old.content.has_expired(io.now().wall)) => {}
         Step::Lock { .. } => {}
         // An expiry, a write or a release copies as much as a delete.
         _ => keys_to_load(step, edit.register(), &view).into_iter().for_each(|key| add(key, &KeyOperation::Delete)),

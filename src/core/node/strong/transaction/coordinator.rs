@@ -113,8 +113,10 @@ impl Coordinator {
 
     /// Executes a transaction atomically. An attempt that is aborted is repeated until the timeout.
     pub(crate) async fn execute(&self, request: &Request, mut transaction: Transaction) -> Executed {
-        if self.durability == Durability::Memory {
-            transaction.limit_record();
+        if self.durability == Durability::Memory
+            && let Some(idempotency) = &mut transaction.idempotency
+        {
+            idempotency.limit();
         }
         check(request, &transaction)?;
         await_end_of_commit_pause(request, &transaction).await;
