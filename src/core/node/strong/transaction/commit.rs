@@ -52,34 +52,20 @@ pub(super) struct Locked {
     requested_at: Time,
 }
 
-/// The partition of an attempt's record.
-#[derive(Clone, Copy)]
-pub(super) enum RecordPlace<'a> {
-    Anywhere,
-    Partition(PartitionId),
-    /// That of this key. The same step tries to lock the key for one write.
-    WithKey(&'a Key),
-}
-
 /// Creates the record of a new attempt. It must exist before any lock, or that lock would count as abandoned (record
-/// rule).
+/// rule). The record is in `partition`, or in any partition. With `first_lock`, the same step tries to lock that key of
+/// `partition` for one write.
 pub(super) async fn open(
     request: &Request,
-    place: RecordPlace<'_>,
-    opening: Opening,
+    partition: Option<PartitionId>,
+    first_lock: Option<(&Key, Opening)>,
 ) -> Result<(Attempt, StepResult), Failure> {
     let mut retry = 0;
     loop {
-        let attempt = request.new_attempt(match place {
-            RecordPlace::Anywhere => None,
-            RecordPlace::Partition(partition) => Some(partition),
-            RecordPlace::WithKey(key) => Some(request.partition_of(key)),
-        });
-        let step = match place {
-            RecordPlace::WithKey(key) => {
-                Step::Lock { key: key.clone(), attempt, writes: 1, opens_record: Some(opening) }
-            }
-            RecordPlace::Anywhere | RecordPlace::Partition(_) => Step::Record(attempt, RecordStep::Open),
+        let attempt = request.new_attempt(partition);
+        let step = match first_lock {
+            Some((key, opening)) => Step::Lock { key: key.clone(), attempt, writes: 1, opens_record: Some(opening) },
+            None => Step::Record(attempt, RecordStep::Open),
         };
         let failure = match request.with_half_the_time().step(request.record_partition(attempt), step).await {
             Ok(result) => return Ok((attempt, result)),
@@ -103,8 +89,8 @@ fn record_key(transaction: &Transaction) -> Option<&Key> {
 /// Runs an attempt for one transaction, which fails as contended if it meets a lock.
 pub(super) async fn run_alone(request: Request, member: Member, opening: Opening) {
     let key = record_key(member.transaction()).cloned();
-    let place = key.as_ref().map_or(RecordPlace::Anywhere, RecordPlace::WithKey);
-    let (attempt, result) = match open(&request, place, opening).await {
+    let partition = key.as_ref().map(|key| request.partition_of(key));
+    let (attempt, result) = match open(&request, partition, key.as_ref().map(|key| (key, opening))).await {
         Ok(opened) => opened,
         Err(failure) => return member.respond(Err(failure)),
     };
@@ -126,11 +112,10 @@ pub(super) async fn run_batch(batch: NextBatch) {
     let Some(request) = batch.request() else { return batch.fail(&TransactionError::Contended.into()) };
     let partition = record_key(batch.first()).map(|key| request.partition_of(key));
     // A queued batch is worth the round that keeps its outcome known if the proposer fails.
-    let attempt =
-        match open(&request, partition.map_or(RecordPlace::Anywhere, RecordPlace::Partition), Opening::Chosen).await {
-            Ok((attempt, _)) => attempt,
-            Err(failure) => return batch.fail(&failure),
-        };
+    let attempt = match open(&request, partition, None).await {
+        Ok((attempt, _)) => attempt,
+        Err(failure) => return batch.fail(&failure),
+    };
     let execute = |request, members| run_attempt(request, attempt, Locked::default(), members, OnConflict::WoundOrWait);
     if !batch.run(execute).await {
         end_record(request.io(), attempt, RecordStep::Abort);

@@ -1,9 +1,9 @@
 //! Locks the prefix of an exclusive transaction in the partitions of its keys, and renews its record (exclusive rule).
 
-use super::commit::{self, RecordPlace};
+use super::commit;
 use crate::node::strong::consensus::executor::{Io, lock};
 use crate::node::strong::consensus::request::{Request, as_unwritten};
-use crate::replication::{Failure, Opening, OtherWriters, RecordStep, Step, StepResult, TransactionError};
+use crate::replication::{Failure, OtherWriters, RecordStep, Step, StepResult, TransactionError};
 use dunlin_model::base::limits::TRANSACTION_LEASE;
 use dunlin_model::base::{KeyPrefix, Tenant, Time};
 use dunlin_model::register::{Attempt, PrefixLock};
@@ -75,8 +75,7 @@ impl Exclusive {
         request.check_strong(strong.as_bytes())?;
         let lease = Arc::new(Mutex::new(Lease::Renewed(io.now().time)));
         let local = view.layouts.partition_of_prefix(prefix.as_bytes());
-        let place = local.map_or(RecordPlace::Anywhere, RecordPlace::Partition);
-        let (attempt, _) = commit::open(&request.with_priority(started), place, Opening::Chosen).await?;
+        let (attempt, _) = commit::open(&request.with_priority(started), local, None).await?;
         let (first, first_lock) = match local {
             Some(partition) => (partition, PrefixLock::Local(prefix.clone(), tenant)),
             None => (PartitionId(0), PrefixLock::Full(prefix.clone(), tenant)),
