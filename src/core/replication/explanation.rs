@@ -2,7 +2,7 @@
 
 use super::{Outcome, ReadReply, RecordStep, Step, StepResult, StoreReply, StrongResponse};
 use dunlin_model::base::NodeId;
-use dunlin_model::causal::Dot;
+use dunlin_model::causal::{Dot, Version};
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of dots recorded per response, because the explanation is returned in an HTTP header.
@@ -16,13 +16,6 @@ pub enum Explain {
     No,
     /// The replica calls are recorded and returned.
     Yes,
-}
-
-impl Explain {
-    /// Lets serde omit the default value.
-    pub(super) fn is_no(&self) -> bool {
-        *self == Explain::No
-    }
 }
 
 /// The replica calls that the coordinator made for one command.
@@ -57,6 +50,13 @@ pub struct ReplicaCall {
     /// The round of the call, if it concerns strong keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub round: Option<CallRound>,
+}
+
+impl ReplicaCall {
+    /// Returns a call that has no response yet.
+    pub(crate) fn sent(node: NodeId, kind: CallKind, sent_us: u64) -> ReplicaCall {
+        ReplicaCall { node, kind, sent_us, responded_us: None, result: CallResult::Nothing, round: None }
+    }
 }
 
 /// Identifies the calls with which one node sent the same request to several nodes.
@@ -129,9 +129,9 @@ pub enum CallResult {
 }
 
 impl CallResult {
-    /// Returns `Versions` with the first few of `dots`.
-    pub fn versions(dots: impl Iterator<Item = Dot>) -> CallResult {
-        CallResult::Versions(dots.take(MAX_DOTS).collect())
+    /// Returns `Versions` with the dots of the first few of `versions`.
+    pub fn versions<C>(versions: &[Version<C>]) -> CallResult {
+        CallResult::Versions(versions.iter().take(MAX_DOTS).map(|version| version.dot).collect())
     }
 }
 
@@ -139,8 +139,8 @@ impl From<&ReadReply> for CallResult {
     fn from(reply: &ReadReply) -> CallResult {
         match reply {
             ReadReply::Same | ReadReply::SameVersions { .. } => CallResult::Same,
-            ReadReply::State(state) => CallResult::versions(state.versions.iter().map(|version| version.dot)),
-            ReadReply::Outline(outline) => CallResult::versions(outline.versions.iter().map(|version| version.dot)),
+            ReadReply::State(state) => CallResult::versions(state.versions.as_slice()),
+            ReadReply::Outline(outline) => CallResult::versions(outline.versions.as_slice()),
             ReadReply::NotReady | ReadReply::Failed => CallResult::Refused,
         }
     }
@@ -162,8 +162,8 @@ impl From<&StrongResponse> for CallResult {
             StrongResponse::Accepted(_) => CallResult::Stored,
             StrongResponse::Rejected(_) => CallResult::Preempted,
             StrongResponse::Read(report) => match (&report.detail.change, &report.detail.stored) {
-                (Some(change), _) => CallResult::versions(change.version().iter().map(|version| version.dot)),
-                (None, Some(stored)) => CallResult::versions(stored.versions.iter().map(|version| version.dot)),
+                (Some(change), _) => CallResult::versions(change.version().as_slice()),
+                (None, Some(stored)) => CallResult::versions(stored.versions.as_slice()),
                 (None, None) => CallResult::Refused,
             },
             StrongResponse::Proposed(Ok(StepResult::KeyLocked(_) | StepResult::PrefixLocked(..))) => CallResult::Locked,

@@ -81,12 +81,6 @@ pub enum VoterCoverage {
     Complete,
 }
 
-impl VoterCoverage {
-    fn is_partial(&self) -> bool {
-        *self == VoterCoverage::Partial
-    }
-}
-
 /// A layout message between nodes. The protocol tolerates loss, delay, duplication and reordering.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LayoutMessage {
@@ -97,7 +91,7 @@ pub enum LayoutMessage {
         /// The proposer's ballot.
         ballot: Ballot,
         /// If complete, the receiver may vote even though it has lost its earlier votes.
-        #[serde(default, skip_serializing_if = "VoterCoverage::is_partial")]
+        #[serde(default, skip_serializing_if = "super::is_default")]
         coverage: VoterCoverage,
     },
     /// Paxos phase 1b: the promise is durable.

@@ -104,6 +104,11 @@ pub enum Message {
 }
 
 impl Message {
+    /// Returns the request that an owner merges `state`. It has no [`ReplicateRequest::dots`].
+    pub(crate) fn replicate_state(request: Option<RequestId>, key: Key, state: Filled, layout: u64) -> Message {
+        Message::Replicate(ReplicateRequest { request, key, state, dots: DotSet::EMPTY, hint_for: Vec::new(), layout })
+    }
+
     /// Returns whether the message shows that its sender has received a request of a shard.
     pub(crate) fn is_response(&self) -> bool {
         matches!(

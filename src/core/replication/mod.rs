@@ -73,3 +73,8 @@ pub use watch::{
     Positions, SessionBatch, Wait, WatchMessage, WatchScope, WatchedKeys, WatchedPrefixes,
 };
 pub use write_tally::{CopyKind, TallyRow, UnconfirmedCopy, WriteTally};
+
+/// Lets serde omit a field that has its default value.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

@@ -63,7 +63,7 @@ pub struct Options {
     /// The request timeout in milliseconds.
     pub timeout_ms: u64,
     /// Whether to return an [`super::Explanation`] with the outcome.
-    #[serde(default, skip_serializing_if = "Explain::is_no")]
+    #[serde(default, skip_serializing_if = "super::is_default")]
     pub explain: Explain,
     /// When a read repairs stale replicas. It is not sent, because reads are never forwarded.
     #[serde(skip)]

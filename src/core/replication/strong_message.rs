@@ -46,7 +46,7 @@ pub enum StrongRequest {
         /// The time in milliseconds for which the sender waits.
         timeout_ms: u64,
         /// Whether the response should be [`StrongResponse::Explained`].
-        #[serde(default, skip_serializing_if = "Explain::is_no")]
+        #[serde(default, skip_serializing_if = "super::is_default")]
         explain: Explain,
     },
     /// Continues an interactive transaction. Transports must deliver it at most once.
@@ -56,7 +56,7 @@ pub enum StrongRequest {
         /// The time in milliseconds for which the sender waits.
         timeout_ms: u64,
         /// Whether the response should be [`StrongResponse::Explained`].
-        #[serde(default, skip_serializing_if = "Explain::is_no")]
+        #[serde(default, skip_serializing_if = "super::is_default")]
         explain: Explain,
     },
     /// Requests the receiver's open interactive transactions.

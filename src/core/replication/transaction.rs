@@ -446,24 +446,21 @@ impl Transaction {
 
     /// Returns the keys that either branch may write, and the key of the idempotency record.
     pub fn written_keys(&self) -> BTreeSet<&Key> {
-        let writes = self.operations().filter(|(_, operation)| *operation != KeyOperation::Get);
-        self.with_record(writes.map(|(key, _)| key).collect())
+        self.with_record(self.keys_where(|operation| *operation != KeyOperation::Get))
+    }
+
+    fn keys_where(&self, is_wanted: impl Fn(&KeyOperation) -> bool) -> BTreeSet<&Key> {
+        self.operations().filter(|(_, operation)| is_wanted(operation)).map(|(key, _)| key).collect()
     }
 
     /// Returns the keys that either branch may touch or patch. Both store the key's whole value again.
     pub fn touched_keys(&self) -> BTreeSet<&Key> {
-        self.operations()
-            .filter(|(_, operation)| matches!(operation, KeyOperation::Touch(_) | KeyOperation::Patch(_)))
-            .map(|(key, _)| key)
-            .collect()
+        self.keys_where(|operation| matches!(operation, KeyOperation::Touch(_) | KeyOperation::Patch(_)))
     }
 
     /// Returns the keys whose values can grow to the maximum size, because a patch copies parts of them.
     pub fn copying_keys(&self) -> BTreeSet<&Key> {
-        self.operations()
-            .filter(|(_, operation)| matches!(operation, KeyOperation::Patch(change) if change.patch.has_copy()))
-            .map(|(key, _)| key)
-            .collect()
+        self.keys_where(|operation| matches!(operation, KeyOperation::Patch(change) if change.patch.has_copy()))
     }
 
     /// Returns the keys of the operations that a full disk refuses. That excludes the touch of a value which a comparison shows

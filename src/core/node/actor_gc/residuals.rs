@@ -4,7 +4,7 @@
 
 use crate::node::context::Context;
 use crate::node::local::{Found, LocalStore, ReadTag};
-use crate::replication::{Message, ReplicateRequest, RequestId};
+use crate::replication::{Message, RequestId};
 use dunlin_model::base::{Key, NodeId, Nodes};
 use dunlin_model::causal::DotSet;
 use dunlin_model::ring::PartitionId;
@@ -75,17 +75,7 @@ impl ResidualPush {
         self.requests.insert(id, (partition, key.clone()));
         let request = Some(RequestId::ActorGc(id));
         let layout = cx.view.layouts.newest().version;
-        cx.send(
-            &to,
-            Message::Replicate(ReplicateRequest {
-                request,
-                key,
-                state,
-                dots: DotSet::EMPTY,
-                hint_for: Vec::new(),
-                layout,
-            }),
-        );
+        cx.send(&to, Message::replicate_state(request, key, state, layout));
     }
 
     pub(super) fn on_acknowledged(&mut self, from: NodeId, request: u64) {

@@ -64,11 +64,7 @@ impl RequestTraces {
     /// Records that the coordinator has read its own copy.
     pub(crate) fn on_local_read(&mut self, id: ReadId, state: &Filled, now: Time) {
         if let Some(trace) = self.0.get_mut(&id.0) {
-            trace.add_local_call(
-                CallKind::State,
-                CallResult::versions(state.versions.iter().map(|version| version.dot)),
-                now,
-            );
+            trace.add_local_call(CallKind::State, CallResult::versions(state.versions.as_slice()), now);
         }
     }
 
@@ -108,14 +104,7 @@ impl RequestTraces {
         let Some(trace) = self.0.get_mut(&request.number()) else { return };
         let sent_us = trace.elapsed_us(now);
         let remaining = Explanation::MAX_CALLS.saturating_sub(trace.explanation.calls.len());
-        let call = |node: &NodeId| ReplicaCall {
-            node: *node,
-            kind: kind.clone(),
-            sent_us,
-            responded_us: None,
-            result: CallResult::Nothing,
-            round: None,
-        };
+        let call = |node: &NodeId| ReplicaCall::sent(*node, kind.clone(), sent_us);
         trace.explanation.calls.extend(nodes.iter().take(remaining).map(call));
     }
 

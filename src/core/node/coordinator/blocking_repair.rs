@@ -3,9 +3,9 @@
 //! This is the write-back phase of Attiya, Bar-Noy and Dolev, "Sharing Memory Robustly in Message-Passing Systems", 1995.
 
 use crate::node::context::Context;
-use crate::replication::{Message, ReadId, ReadReply, ReadResult, ReadTally, ReplicateRequest, RequestId};
+use crate::replication::{Message, ReadId, ReadReply, ReadResult, ReadTally, RequestId};
 use dunlin_model::base::{Key, NodeId, Nodes};
-use dunlin_model::causal::{DotSet, Filled};
+use dunlin_model::causal::Filled;
 use dunlin_model::ring::PartitionId;
 use std::time::Duration;
 
@@ -62,10 +62,7 @@ impl BlockingRepair {
     pub(super) fn store(&mut self, cx: &mut Context, id: ReadId, key: Key, result: ReadResult, layout: u64) {
         let owners = cx.replicas(cx.partition_of(&key));
         // Only the state's live dots enter the receiver's clock. Its context must not (unchanged-response rule).
-        let request = Some(RequestId::Read(id));
-        let state = result.state.clone();
-        let request = ReplicateRequest { request, key, state, dots: DotSet::EMPTY, hint_for: Vec::new(), layout };
-        cx.send(&owners, Message::Replicate(request));
+        cx.send(&owners, Message::replicate_state(Some(RequestId::Read(id)), key, result.state.clone(), layout));
         self.storing = Some((result, Nodes::new()));
     }
 

@@ -19,11 +19,7 @@ impl ListingTrace {
     pub(super) fn on_request(&mut self, request: u64, node: NodeId, now: Time) {
         if let Some(calls) = &mut self.calls {
             let sent_us = now.0.saturating_sub(self.started.0);
-            let result = CallResult::Nothing;
-            calls.insert(
-                request,
-                ReplicaCall { node, kind: CallKind::List, sent_us, responded_us: None, result, round: None },
-            );
+            calls.insert(request, ReplicaCall::sent(node, CallKind::List, sent_us));
         }
     }
 

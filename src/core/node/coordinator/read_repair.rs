@@ -2,7 +2,7 @@
 
 use crate::node::context::{Context, NodeEvent};
 use crate::node::local::{LocalStore, Merge, MergeOrigin};
-use crate::replication::{Message, ReadTally, ReplicateRequest};
+use crate::replication::{Message, ReadTally};
 use dunlin_model::base::Key;
 use dunlin_model::causal::DotSet;
 use dunlin_model::ring::PartitionId;
@@ -39,13 +39,7 @@ pub(super) fn repair_stale_replicas(
     let dots = DotSet::EMPTY;
     if let Some(at) = stale.iter().position(|node| *node == cx.me.node) {
         stale.remove(at);
-        store.merge(
-            cx,
-            Merge { partition, key: key.clone(), state: state.clone(), dots: dots.clone(), origin: MergeOrigin::Local },
-        );
+        store.merge(cx, Merge { partition, key: key.clone(), state: state.clone(), dots, origin: MergeOrigin::Local });
     }
-    cx.send(
-        &stale,
-        Message::Replicate(ReplicateRequest { request: None, key, state, dots, hint_for: Vec::new(), layout }),
-    );
+    cx.send(&stale, Message::replicate_state(None, key, state, layout));
 }

@@ -88,9 +88,7 @@ type Found = BTreeMap<Subject, (Duration, Job)>;
 impl Sweep {
     /// Ensures that a scan runs soon.
     pub(super) fn schedule(cx: &mut Context) {
-        if cx.timers.deadline(Timer::StrongSweep) == Time::NEVER {
-            cx.timers.set(cx.now.time + INTERVAL, Timer::StrongSweep);
-        }
+        cx.timers.set_if_unset(cx.now.time + INTERVAL, Timer::StrongSweep);
     }
 
     /// Starts the jobs that are due, those that have waited longest first.

@@ -5,9 +5,7 @@
 
 use crate::node::context::Origin;
 use crate::node::local::StrongCaller;
-use crate::replication::{
-    CallKind, CallResult, CallRound, Explanation, ReplicaCall, Step, StrongRequest, StrongResponse,
-};
+use crate::replication::{CallKind, CallRound, Explanation, ReplicaCall, Step, StrongRequest, StrongResponse};
 use dunlin_model::base::{Key, NodeId, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -97,14 +95,7 @@ impl Traces {
             return;
         };
         let sent_us = trace.elapsed_us(now);
-        let call = |&node| ReplicaCall {
-            node,
-            kind: kind.clone(),
-            sent_us,
-            responded_us: None,
-            result: CallResult::Nothing,
-            round: None,
-        };
+        let call = |&node| ReplicaCall::sent(node, kind.clone(), sent_us);
         trace.own.insert(id, nodes.iter().map(call).collect());
     }
 
