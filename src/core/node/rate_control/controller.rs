@@ -36,7 +36,7 @@ const MIN_BASELINES: usize = 2;
 const MAX_BASELINES: usize = 5;
 
 /// The state of the feedback loop. Rates are transfer costs per second.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct RateController {
     rate: u64,
     /// Tail latencies in microseconds without transfers, oldest first.
@@ -55,13 +55,7 @@ impl RateController {
         let is_light = load.per_second <= LIGHT_LOAD && load.tail_us <= request_gap_us(load) / 4;
         // When a node leaves, all others start their transfers at once.
         let rate = if is_light { UNLIMITED_RATE } else { MIN_RATE };
-        let mut controller = Self {
-            rate,
-            baselines: VecDeque::new(),
-            per_second: load.per_second,
-            is_contended: false,
-            slow_periods: 0,
-        };
+        let mut controller = Self { rate, per_second: load.per_second, ..Self::default() };
         controller.on_pause(load);
         controller
     }

@@ -71,7 +71,7 @@ pub(crate) enum Cleanup {
     Strong(Key),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Expiry {
     schedule: Schedule,
     retention: RetentionCheck,
@@ -91,17 +91,7 @@ pub(crate) struct Expiry {
 
 impl Expiry {
     pub(crate) fn new(max_scheduled: usize) -> Self {
-        Self {
-            schedule: Schedule::new(max_scheduled),
-            retention: RetentionCheck::default(),
-            first_unscheduled: Some(WallTime(0)),
-            last_retry: None,
-            unswept: VecDeque::new(),
-            sweep_budget: 0,
-            last_pass: Time::default(),
-            tombstones: Tombstones::default(),
-            hint_rounds: HintRounds::default(),
-        }
+        Self { schedule: Schedule::new(max_scheduled), first_unscheduled: Some(WallTime(0)), ..Self::default() }
     }
 
     /// Schedules the committed versions that have a TTL.

@@ -8,7 +8,7 @@ type Check = (WallTime, u64);
 
 /// Keeps the earliest checks. Internal keys have a limit of their own, because the idempotency records of a busy node
 /// would otherwise displace all longer TTLs of its clients.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Schedule {
     checks: BTreeSet<Check>,
     of_internal_keys: BTreeSet<Check>,

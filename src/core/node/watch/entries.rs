@@ -20,7 +20,7 @@ const PATTERN_OVERHEAD_BYTES: usize = 200;
 const MAX_CAPACITY_FACTOR: usize = 4;
 
 /// The entries of a set of patterns. The owner keeps a `T` with each pattern.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(from = "SavedEntries<T>", into = "SavedEntries<T>")]
 pub(super) struct Entries<T: Clone + Default> {
     patterns: PatternMap<History<T>>,
@@ -99,8 +99,7 @@ impl<T: Clone + Default> From<SavedEntries<T>> for Entries<T> {
 
 impl<T: Clone + Default> Entries<T> {
     pub(super) fn new(max_bytes: usize) -> Self {
-        let patterns = PatternMap::default();
-        Entries { patterns, pattern_bytes: 0, keys: KeyQueue::default(), references: 0, max_bytes }
+        Entries { max_bytes, ..Entries::default() }
     }
 
     /// Changes the limit, with effect from the next entry.

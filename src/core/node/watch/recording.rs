@@ -41,7 +41,7 @@ pub(super) type Outgoing = Vec<(NodeId, WatchMessage)>;
 type SessionId = (NodeId, u64);
 
 /// The changes of the keys that followers have subscribed to. The serialized form outlasts a clean restart.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Recording {
     end: LogPosition,
     /// The ids of the logs that this one continues, newest first.
@@ -75,15 +75,7 @@ struct Subscriber {
 
 impl Recording {
     pub(super) fn new(log: u64, max_bytes: usize) -> Recording {
-        Recording {
-            end: LogPosition { log, offset: 0 },
-            predecessors: Vec::new(),
-            entries: Entries::new(max_bytes),
-            age: Duration::ZERO,
-            last_used: Duration::ZERO,
-            last_sweep: Duration::ZERO,
-            subscribers: BTreeMap::new(),
-        }
+        Recording { end: LogPosition { log, offset: 0 }, entries: Entries::new(max_bytes), ..Recording::default() }
     }
 
     /// Continues a saved log under a new id, because a reverted disk can continue it a second time (continuation rule).

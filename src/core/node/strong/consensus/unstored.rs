@@ -13,7 +13,6 @@ use dunlin_model::base::{Key, Time};
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -54,6 +53,7 @@ struct Queue<T> {
 }
 
 /// Dropping this releases its bytes.
+#[derive(Debug)]
 pub(super) struct Reservation {
     io: Io,
     unstored: UnstoredBytes,
@@ -150,12 +150,6 @@ impl Drop for Reservation {
         let is_slow = self.io.now().time >= self.slow_at;
         lock(&self.unstored.0).release(self.bytes, is_slow);
         self.unstored.grant(&self.io);
-    }
-}
-
-impl fmt::Debug for Reservation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reservation").field("bytes", &self.bytes).finish_non_exhaustive()
     }
 }
 
