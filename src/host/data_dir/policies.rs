@@ -73,7 +73,7 @@ struct Files {
     snapshot: Option<Policies>,
     /// The sum of the entries in all writes of [`CHANGES`] since that snapshot.
     entries_written: usize,
-    /// Whether every binary that can open the directory reads [`CHANGES`].
+    /// Whether every binary that can open or back up the directory knows [`CHANGES`].
     allows_changes: bool,
 }
 
@@ -155,28 +155,26 @@ impl Contents for SavedPolicies {
 }
 
 impl PolicyWriter {
-    /// Creates the writer for files that hold `saved`.
-    pub fn new(directory: DataDir, saved: SavedPolicies) -> PolicyWriter {
+    /// Creates the writer for files that hold `saved`. `version` is the cluster version at the start of the node, because
+    /// the backup command of an older release refuses the store only from that start on.
+    pub fn new(directory: DataDir, saved: SavedPolicies, version: ClusterVersion) -> PolicyWriter {
+        let allows_changes = version >= ClusterVersion::V6;
         PolicyWriter {
             directory,
-            files: Arc::new(Mutex::new(Files { saved, snapshot: None, entries_written: 0, allows_changes: false })),
+            files: Arc::new(Mutex::new(Files { saved, snapshot: None, entries_written: 0, allows_changes })),
             is_full: Arc::default(),
             published: Arc::default(),
         }
     }
 
     /// Saves the policies on a blocking thread, retrying for as long as the process has no free file descriptor.
-    /// Returns the response for the policy replicator. `version` is the cluster version in the saved layouts.
-    pub async fn save_with_retry(
-        self,
-        policies: Arc<Policies>,
-        version: ClusterVersion,
-    ) -> Result<PolicyInput, ServeError> {
+    /// Returns the response for the policy replicator.
+    pub async fn save_with_retry(self, policies: Arc<Policies>) -> Result<PolicyInput, ServeError> {
         let mut throttle = LogThrottle::default();
         loop {
             let writer = self.clone();
             let policies = Arc::clone(&policies);
-            let saved = tokio::task::spawn_blocking(move || writer.save(&policies, version)).await;
+            let saved = tokio::task::spawn_blocking(move || writer.save(&policies)).await;
             let Err(error) = saved.map_err(|error| ServeError::Failed(error.to_string()))? else {
                 return Ok(PolicyInput::Persisted);
             };
@@ -219,10 +217,8 @@ impl PolicyWriter {
     }
 
     /// Atomically replaces the saved policies.
-    fn save(&self, policies: &Policies, version: ClusterVersion) -> Result<(), StateError> {
-        let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
-        files.allows_changes = version >= ClusterVersion::V6;
-        self.save_locked(&mut files, policies)
+    fn save(&self, policies: &Policies) -> Result<(), StateError> {
+        self.save_locked(&mut self.files.lock().unwrap_or_else(PoisonError::into_inner), policies)
     }
 
     fn save_locked(&self, files: &mut Files, policies: &Policies) -> Result<(), StateError> {
@@ -304,13 +300,13 @@ mod tests {
         let (directory, files) = DataDir::temporary();
         let load = || load_policies(directory.path()).unwrap();
         let snapshot = || std::fs::read(directory.path().join(table::POLICIES.name)).ok();
-        let writer = PolicyWriter::new(files, load());
+        let writer = PolicyWriter::new(files, load(), version);
         let mut policies = Policies::default();
         (0..200).for_each(|number| write_token(&mut policies, number, Some("1")));
         let rewrites_snapshot = |number: &usize| {
             let before = snapshot();
             write_token(&mut policies, *number, number.is_multiple_of(2).then_some("2"));
-            writer.save(&policies, version).unwrap();
+            writer.save(&policies).unwrap();
             if *number == 5 {
                 writer.mark_synchronized().unwrap();
             }
@@ -369,8 +365,9 @@ mod tests {
         let (directory, files) = DataDir::temporary();
         let load = || load_policies(directory.path()).unwrap();
         assert_eq!(load().policies, Policies::default());
-        let (writer, golden) = (PolicyWriter::new(files, load()), SavedPolicies::from_json(GOLDEN).unwrap());
-        writer.save(&golden.policies, ClusterVersion::V6).unwrap();
+        let (writer, golden) =
+            (PolicyWriter::new(files, load(), ClusterVersion::V6), SavedPolicies::from_json(GOLDEN).unwrap());
+        writer.save(&golden.policies).unwrap();
         assert_eq!(load(), SavedPolicies { history: PolicyHistory::NeverSynchronized, ..golden.clone() });
         writer.mark_synchronized().unwrap();
         assert_eq!(load(), golden);

@@ -116,6 +116,7 @@ impl ControlTask {
         context: ControlContext,
     ) -> Self {
         let own_settings = Arc::clone(&context.snapshots.borrow().own_settings);
+        let version = control.view().layouts.newest().cluster_version;
         let awaits_unknown_peers = unknown_peers::is_alone(control.view()) && !context.authenticator.is_synchronized();
         Self {
             awaits_unknown_peers,
@@ -128,7 +129,7 @@ impl ControlTask {
             halted: None,
             may_use_saved_policies: saved.history == PolicyHistory::Synchronized || awaits_unknown_peers,
             layout_writer: LayoutWriter::new(directory.clone()),
-            policy_writer: PolicyWriter::new(directory.clone(), saved),
+            policy_writer: PolicyWriter::new(directory.clone(), saved, version),
             directory,
             was_rolled_back: false,
             saved_removal,
@@ -382,8 +383,7 @@ impl ControlTask {
     /// Saves the policies. It does not wait for a full disk, because the node would keep accepting revoked credentials.
     /// A lack of file descriptors is brief, because the listener then sheds connections.
     fn persist_policies(&mut self, policies: Arc<Policies>) {
-        let version = self.context.transport.versions().current();
-        self.saving_policies = Some(tokio::spawn(self.policy_writer.clone().save_with_retry(policies, version)));
+        self.saving_policies = Some(tokio::spawn(self.policy_writer.clone().save_with_retry(policies)));
     }
 
     /// Saves the start or the end of a removal. It blocks this thread, so that the process cannot exit first. After a
