@@ -62,7 +62,14 @@ impl AdminArgs {
 
     /// Sends a request and parses the JSON response, treating 204 as `null`. Any status but 2xx is an error.
     pub(crate) fn request<T: DeserializeOwned>(&self, method: Method, path: &str, body: Option<String>) -> Result<T> {
-        self.parse(path, &self.send(method, path, body)?)
+        let mut response = self.send(method.clone(), path, body.clone())?;
+        // During an upgrade, a node of release 0.4.0 changes namespaces without a confirmation, and refuses one.
+        if let Some(unforced) = path.strip_suffix("?force=true")
+            && response.problem().is_some_and(|problem| problem.parameter.as_deref() == Some("force"))
+        {
+            response = self.send(method, unforced, body)?;
+        }
+        self.parse(path, &response)
     }
 
     /// Puts `body` at `path`, unless that exists.
