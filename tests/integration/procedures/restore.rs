@@ -136,6 +136,21 @@ fn restore_in_place_takes_siblings_into_a_strong_prefix() {
 }
 
 #[test]
+fn restore_keeps_the_longer_history_and_the_quota_that_it_needs() {
+    let (cluster, node) = single_node(&[]);
+    let (url, file) = (node.url(), path(&cluster, "backup"));
+    set_namespace(&node, "later/", r#"{"consistency":"strong","max_bytes":1000}"#);
+    set_namespace(&node, "shortened/", r#"{"consistency":"strong","history_ms":7200000}"#);
+    succeeds(&["backup", "--to", &file, "--url", &url]);
+    succeeds(&["namespace", "set", "later/", "--history", "1h", "--max-bytes", "9000", "--url", &url]);
+    succeeds(&["namespace", "set", "shortened/", "--history", "1h", "--force", "--url", &url]);
+    succeeds(&["restore", &file, "--force", "--url", &url]);
+    let listed = expect(200, node.send(Request::raw(Method::GET, "/admin/namespaces"))).json().unwrap();
+    let settings = |at: usize| ["history_ms", "max_bytes"].map(|name| listed["namespaces"][at][name].as_u64());
+    assert_eq!([settings(0), settings(1)], [[Some(3_600_000), Some(9000)], [Some(7_200_000), None]], "{listed}");
+}
+
+#[test]
 fn only_an_admin_adds_a_sibling_and_only_to_a_strong_value() {
     let (_cluster, node) = single_node(&[]);
     let url = node.url();

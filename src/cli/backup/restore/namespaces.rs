@@ -75,6 +75,9 @@ impl NamespaceChanges {
                 None => eprintln!("namespace {:?} did not exist, and will be deleted", namespace.prefix),
             }
             if stored.is_none() || self.retyped.contains(&namespace.prefix) {
+                if namespace.settings.contains_key("history_ms") {
+                    eprintln!("warning: the history of {:?} will be lost, and no backup has it", namespace.prefix);
+                }
                 self.removed.push(namespace.prefix.clone());
             }
         }
@@ -83,12 +86,21 @@ impl NamespaceChanges {
 
 impl Target<'_> {
     /// Makes a namespace of the backup strong, or a counter namespace, if its keys are such in this cluster. It also keeps
-    /// the cluster's history, whose changes no backup has.
+    /// a longer history, whose changes no backup has, and the larger quota that these may need.
     fn adapt(&self, namespace: &mut Namespace) {
         let prefix = namespace.prefix.clone();
         let own = self.namespaces.iter().find(|own| own.prefix == prefix);
-        if let Some((name, retention)) = own.and_then(|own| own.settings.get_key_value("history_ms")) {
-            namespace.settings.insert(name.clone(), retention.clone());
+        let number = |of: &Namespace, name: &str| of.settings.get(name).and_then(Value::as_u64);
+        if let Some(own) = own
+            && let Some(retention) = number(own, "history_ms")
+            && Some(retention) > number(namespace, "history_ms")
+        {
+            eprintln!("namespace {prefix:?} keeps its longer history, and its quota if that is larger");
+            namespace.settings.insert("history_ms".into(), retention.into());
+            match number(own, "max_bytes").zip(number(namespace, "max_bytes")) {
+                Some((own, earlier)) => namespace.settings.insert("max_bytes".into(), own.max(earlier).into()),
+                None => namespace.settings.remove("max_bytes"),
+            };
         }
         if self.is_strong(prefix.as_bytes()) {
             for name in namespace.make_strong() {

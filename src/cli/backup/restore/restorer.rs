@@ -151,7 +151,7 @@ impl<'a> Restorer<'a> {
 
     fn incomplete(&self, error: &anyhow::Error) -> anyhow::Error {
         anyhow!(
-            "{error}; the restore is incomplete, so run the same command again. Its keys are unavailable until then, or until \
+            "{error}; the restore is incomplete, so remove the cause and run the same command again. Its keys are unavailable until then, or until \
              `dunlin restore --abandon {}`",
             self.access.id
         )
