@@ -205,6 +205,11 @@ impl HistoryLogs {
         })
     }
 
+    /// Returns whether a recovery may have discarded logs, whose changes are then stored until they expire.
+    pub fn is_recovered(&self) -> bool {
+        self.floor > 0
+    }
+
     /// Removes the logs of the histories that were turned off, once their changes have expired.
     pub fn prune(&mut self, now: WallTime, is_on: impl Fn(u64) -> bool) {
         self.logs.retain(|id, log| log.expires_at > now || is_on(*id));

@@ -5,7 +5,7 @@ use crate::node::context::Context;
 use crate::node::local::{LocalStore, ReadTag, Replica};
 use dunlin_model::base::{Key, WallTime};
 use dunlin_model::causal::Version;
-use dunlin_model::register::Change;
+use dunlin_model::register::{Change, HistoryLogs};
 use dunlin_model::ring::{History, PartitionId};
 
 /// A setting reaches all nodes within this many milliseconds, or else its request fails.
@@ -28,13 +28,14 @@ impl RetentionCheck {
     pub(super) fn advance(&mut self, cx: &mut Context, store: &mut LocalStore, in_flight: usize) -> bool {
         let histories = || cx.view.namespaces.histories().map(|(_, history)| history);
         if !cx.view.lacks_policies && self.histories.as_ref().is_none_or(|known| known.iter().ne(histories())) {
-            self.histories = Some(histories().copied().collect());
+            let has_changed = self.histories.replace(histories().copied().collect()).is_some();
+            // No log describes the changes from before a recovery. Reading them at each start would cost too much.
+            let needs_check =
+                |logs: &HistoryLogs| logs.may_outlive(|id| find(&cx.view, id)) || (has_changed && logs.is_recovered());
             self.unchecked.clear();
             for (partition, replica) in store.replicas() {
                 let register = replica.table().vote.accepted.as_ref();
-                if cx.is_replica(partition)
-                    && register.is_some_and(|register| register.history.may_outlive(|id| find(&cx.view, id)))
-                {
+                if cx.is_replica(partition) && register.is_some_and(|register| needs_check(&register.history)) {
                     self.unchecked.push((partition, 0));
                 }
             }
