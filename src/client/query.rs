@@ -201,6 +201,11 @@ impl Query {
         Query { allows_skipped: true, ..self }
     }
 
+    /// Returns whether the query has [`Query::allow_skipped`].
+    pub fn allows_skipped(&self) -> bool {
+        self.allows_skipped
+    }
+
     /// Makes each page return only its [`QueryPage::count`]. The node then chooses the page size.
     pub fn count_only(self) -> Query {
         Query { is_count: true, has_values: false, ..self }
