@@ -25,7 +25,9 @@ impl VoteReadiness {
             waiting => waiting.filter(|(_, since)| missing > 0 && now < *since + VOTE_STALL_TIMEOUT),
         };
         if self.waiting.is_some() && missing > 0 {
-            reasons.push(format!("this node does not vote on strong keys in {missing} partitions yet"));
+            reasons.push(format!(
+                "this node does not vote on strong keys in {missing} partitions yet; see `dunlin cluster status`"
+            ));
         }
     }
 }
