@@ -18,6 +18,9 @@ LARGE = b"x" * 700_000 + b"y" * 400_000 + b"z"
 # Enough keys to reach every partition.
 SPREAD = 12
 
+# Enough for the later changes of the policies to be saved apart from their snapshot.
+TOKENS = 70
+
 NAMESPACES: dict[str, dict[str, object]] = {
     "ttl/": {"ttl_ms": TTL_MS},
     "ttl/nested/": {"r": "all", "w": "all", "sloppy": False},
@@ -65,6 +68,8 @@ class Dataset:
         admin = [{"role": "admin"}]
         reader = [{"role": "read", "prefix": "plain/"}]
         cluster.token = cluster.send("POST", "/admin/tokens", {"grants": admin}).json()["token"]
+        for _ in range(TOKENS):
+            cluster.send("POST", "/admin/tokens", {"grants": reader})
         for name, grants in [("root", admin), ("reader", reader), ("removed", reader)]:
             cluster.send("PUT", f"/admin/users/{name}", {"password": f"password of {name}", "grants": grants})
         cluster.send("DELETE", "/admin/users/removed")
@@ -222,6 +227,8 @@ class Dataset:
         path = f"/kv/{key}?timeout=30s&{query}"
         wait_until(key, lambda: self.cluster.request("HEAD", path).status < 500)
         plain = self.cluster.request("GET", path)
+        if plain.status == 422:
+            return self.answer_of_lock(key)
         envelope = self.cluster.send("GET", path, headers={"Accept": "application/vnd.dunlin.siblings+json"}).json()
         for sibling in envelope["siblings"]:
             # Nodes know the writer of a version only until it restarts.
@@ -234,4 +241,15 @@ class Dataset:
             "headers": {name: plain.headers[name] for name in STABLE_HEADERS if name in plain.headers},
             "siblings": envelope["siblings"],
             "context": envelope["context"],
+        }
+
+    def answer_of_lock(self, key: str) -> dict[str, Any]:
+        """Only a listing shows a lock."""
+        listed = self.cluster.send("GET", f"/kv?prefix={key}&values=true&timeout=30s").json()["items"][0]
+        return {
+            "key": key,
+            "status": 422,
+            "headers": {"content-type": listed["content_type"], "dunlin-revision": str(listed["revision"])},
+            "siblings": [{name: listed[name] for name in ("value", "content_type", "modified", "expires_at")}],
+            "context": listed["context"],
         }

@@ -39,6 +39,8 @@ test_clusters! {
     joined_cluster_of_0_3_0_opens_whole: "0.3.0/joined",
     encrypted_cluster_of_0_4_0_opens_whole: "0.4.0/init",
     joined_cluster_of_0_4_0_opens_whole: "0.4.0/joined",
+    encrypted_cluster_of_0_5_0_opens_whole: "0.5.0/init",
+    joined_cluster_of_0_5_0_opens_whole: "0.5.0/joined",
 }
 
 #[test]

@@ -12,7 +12,7 @@ pub(super) fn check_key(cluster: &Running, node: usize, answer: &Answer) {
     let key = &answer.key;
     let get = Request::raw(Method::GET, answer.path());
     if answer.headers.get("content-type").is_some_and(|found| found == dunlin_api::LOCK_TYPE) {
-        // Release 0.4.0 returned a lock as a value.
+        // Only a listing shows a lock, although release 0.4.0 returned it as a value.
         expect(422, cluster.send(node, get));
         let listed = cluster.get_json(node, &format!("/kv?prefix={key}&values=true"))["items"][0].take();
         assert_eq!(listed["revision"].to_string(), answer.headers["dunlin-revision"]);
