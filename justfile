@@ -32,11 +32,11 @@ package *args:
 release-checks *groups:
     .ci/release {{groups}}
 
-# Measure the release build, and rewrite the figures of the README and the benchmarks page (needs etcd, Dynomite, Valkey and Valgrind)
+# Measure the shipped binary, and rewrite the figures of the README and the benchmarks page (needs etcd, Dynomite, Valkey and Valgrind)
 [group("release")]
 figures:
-    cargo build --release --workspace --bins
-    DUNLIN_BINARY=target/release/dunlin tests/bench/figures.py
+    cargo build --locked --profile dist --no-default-features --features chaos/live -p dunlin -p chaos --bins
+    DUNLIN_BINARY=target/dist/dunlin tests/bench/figures.py --tools target/dist
 
 # Build the documentation in target/book/book, and check its links (needs mdbook, mdbook-mermaid and lychee, or micromamba)
 [group("check")]
