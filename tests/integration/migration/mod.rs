@@ -15,9 +15,10 @@ use std::path::Path;
 
 /// Defines a test for each recorded cluster, and the list `TESTED`.
 macro_rules! test_clusters {
-    ($($test:ident: $cluster:literal,)*) => {
+    ($($(#[$tier:meta])? $test:ident: $cluster:literal,)*) => {
         const TESTED: &[&str] = &[$($cluster),*];
         $(#[test]
+        $(#[$tier])?
         fn $test() {
             check_cluster($cluster);
         })*
@@ -25,17 +26,29 @@ macro_rules! test_clusters {
 }
 
 // The first two formats are older than the first release, and are named after their commits.
+// Each test needs about 20 seconds of CPU time, so all but those of the last two releases are in the slow tier.
 test_clusters! {
+    #[ignore = "slow tier"]
     encrypted_cluster_of_c8b5ed8_opens_whole: "c8b5ed8/init",
+    #[ignore = "slow tier"]
     joined_cluster_of_c8b5ed8_opens_whole: "c8b5ed8/joined",
+    #[ignore = "slow tier"]
     encrypted_cluster_of_dc0f71df_opens_whole: "dc0f71df/init",
+    #[ignore = "slow tier"]
     joined_cluster_of_dc0f71df_opens_whole: "dc0f71df/joined",
+    #[ignore = "slow tier"]
     cluster_upgraded_from_dc0f71df_to_0_2_0_opens_whole: "dc0f71df/upgraded",
+    #[ignore = "slow tier"]
     encrypted_cluster_of_0_1_0_opens_whole: "0.1.0/init",
+    #[ignore = "slow tier"]
     joined_cluster_of_0_1_0_opens_whole: "0.1.0/joined",
+    #[ignore = "slow tier"]
     encrypted_cluster_of_0_2_0_opens_whole: "0.2.0/init",
+    #[ignore = "slow tier"]
     joined_cluster_of_0_2_0_opens_whole: "0.2.0/joined",
+    #[ignore = "slow tier"]
     encrypted_cluster_of_0_3_0_opens_whole: "0.3.0/init",
+    #[ignore = "slow tier"]
     joined_cluster_of_0_3_0_opens_whole: "0.3.0/joined",
     encrypted_cluster_of_0_4_0_opens_whole: "0.4.0/init",
     joined_cluster_of_0_4_0_opens_whole: "0.4.0/joined",
