@@ -71,6 +71,26 @@ for (const prefix of ["sessions/", "strong/sessions/"]) {
     }
   });
 
+  test(`a session under ${prefix} stays ended if it is loaded, expires and is saved during a clear`, async (context) => {
+    const options = { prefix: `${prefix}clearing/` };
+    const store = promised(sessionStore(session, db, options));
+    await store.set("ada", { cookie: cookie(0) });
+    await db.touch(`${options.prefix}ada`, HOUR);
+    let offset = 0;
+    context.mock.method(Date, "now", () => new Date().getTime() + offset);
+    const other = new Dunlin(process.env.DUNLIN_URL);
+    context.mock.method(other, "writeAll", async (deletes) => {
+      offset = 1000;
+      const running = await store.load("ada");
+      const results = await db.writeAll(deletes);
+      offset = 2 * HOUR;
+      await store.set("ada", running);
+      return results;
+    });
+    assert.equal(await promised(sessionStore(session, other, options)).clear(), 1);
+    assert.equal(await store.get("ada"), null);
+  });
+
   test(`a session under ${prefix} stays ended if its logout could not write a marker`, async () => {
     const store = promised(sessionStore(session, db, { prefix: `${prefix}unmarked/` }));
     await store.set("ada", { cookie: cookie(0) });

@@ -89,7 +89,7 @@ export class Sessions {
 
   /** Returns whether a session whose key is gone has been destroyed or cleared, and has not just expired. */
   async #isDestroyed(id: string, { at: since, expiresAt }: Stored): Promise<boolean> {
-    // This needs no marker, which a full namespace may have refused, and which a `clear` in progress wrote too early.
+    // This needs no marker, which a full namespace may have refused.
     if (Date.now() < expiresAt) return true;
     if (Date.now() - since >= MARKER_TTL_MS) {
       throw new DunlinError("not_found", "the session was loaded over a day ago and has ended: regenerate it");
@@ -139,12 +139,12 @@ export class Sessions {
   clear(): Promise<number> {
     return this.#order.write(undefined, async () => {
       if (this.#prefix === "") throw new TypeError("an empty prefix would delete all keys");
-      await this.#mark(this.#markers);
+      // A time in the future also covers the sessions that other processes load before this call has deleted them.
+      await this.#mark(this.#markers, Date.now() + MARKER_TTL_MS);
       let deleted = 0;
       for await (const keys of this.#keys()) {
         deleted += (await this.#db.writeAll(keys.map((key) => ({ op: "delete", key })))).filter(Boolean).length;
       }
-      // Requests of other processes have loaded sessions meanwhile.
       await this.#mark(this.#markers);
       return deleted;
     });
@@ -188,9 +188,9 @@ export class Sessions {
   }
 
   /** A logout must work in a full namespace. */
-  async #mark(key: string): Promise<void> {
+  async #mark(key: string, time: number = Date.now()): Promise<void> {
     try {
-      await this.#db.update(key, Date.now, { ttl: MARKER_TTL_MS, merge: ([newest]) => newest });
+      await this.#db.update(key, () => time, { ttl: MARKER_TTL_MS, merge: ([newest]) => newest });
     } catch (error) {
       if (!["quota_exceeded", "disk_full"].includes((error as DunlinError).code)) throw error;
     }
