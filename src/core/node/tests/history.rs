@@ -76,6 +76,31 @@ fn keys(page: &HistoryPage) -> Vec<String> {
     page.changes.iter().map(|change| change.key.to_string()).collect()
 }
 
+/// Wipes all replicas but the first.
+fn lose_quorum(scene: &mut Scene, nodes @ [_, b, c]: [NodeId; 3]) {
+    [b, c].into_iter().for_each(|node| scene.wipe(node));
+    nodes.into_iter().for_each(|node| set_view(scene, node, &[]));
+    run_for(scene, 10_000, &[]);
+    assert!(scene.is_complete(b) && scene.is_complete(c));
+}
+
+fn recover(scene: &mut Scene, nodes @ [a, ..]: [NodeId; 3]) {
+    let strong = Arc::clone(scene.view(a, &[]).layouts.newest());
+    let recovered = Arc::new(strong.with_forced_recovery(revision_at(scene.wall_clock())).unwrap());
+    start_generation(scene, a, &strong, &recovered);
+    run_for(scene, 3_000, &[]);
+    finish_generation(scene, &recovered);
+    nodes.into_iter().for_each(|node| set_view(scene, node, &[]));
+}
+
+fn turn_history_off(scene: &mut Scene, node: NodeId, changed_at: WallTime) {
+    let edits = [("namespace/s/".to_owned(), PolicyEdit::Set("{}".into()))];
+    let policies = Policies::default().edited(changed_at, node, &edits).unwrap();
+    let view = View::clone(&scene.view(node, &[])).with_namespaces(&policies);
+    scene.feed(node, Input::View(Arc::new(view)));
+    run_for(scene, 15_000, &[]);
+}
+
 #[test]
 fn write_follows_a_commit_in_its_partition_key_that_is_not_released_yet() {
     let (mut scene, [a, ..]) = history_scene();
@@ -139,22 +164,14 @@ fn node_that_has_lost_its_policies_does_not_report_a_cursor_as_expired() {
 #[test]
 fn reader_that_starts_before_a_recovery_fails_only_if_changes_were_discarded() {
     for has_lost_quorum in [false, true] {
-        let (mut scene, nodes @ [a, b, c]) = history_scene();
+        let (mut scene, nodes @ [a, ..]) = history_scene();
         let before = HistoryStart::Time(scene.wall_clock());
         write(&mut scene, a, "s/g/old", &[]);
         if has_lost_quorum {
-            [b, c].into_iter().for_each(|node| scene.wipe(node));
-            nodes.into_iter().for_each(|node| set_view(&mut scene, node, &[]));
-            run_for(&mut scene, 10_000, &[]);
-            assert!(scene.is_complete(b) && scene.is_complete(c));
+            lose_quorum(&mut scene, nodes);
         }
         let after = HistoryStart::Time(scene.wall_clock());
-        let strong = Arc::clone(scene.view(a, &[]).layouts.newest());
-        let recovered = Arc::new(strong.with_forced_recovery(revision_at(scene.wall_clock())).unwrap());
-        start_generation(&mut scene, a, &strong, &recovered);
-        run_for(&mut scene, 3_000, &[]);
-        finish_generation(&mut scene, &recovered);
-        nodes.into_iter().for_each(|node| set_view(&mut scene, node, &[]));
+        recover(&mut scene, nodes);
         write(&mut scene, a, "s/g/new", &[]);
         assert_eq!(keys(&read(&mut scene, a, after, &[])), ["s/g/new"]);
         let expected = if has_lost_quorum { Err(TransactionError::HistoryGone.into()) } else { Ok(2) };
@@ -203,11 +220,21 @@ fn only_settings_that_are_newer_than_a_change_remove_it_early() {
     for (changed_at, is_kept) in [(WallTime(written_at.0 - 30_000), true), (written_at, false)] {
         nodes.into_iter().for_each(|node| set_view(&mut scene, node, &[]));
         run_for(&mut scene, 3_000, &[]);
-        let edits = [("namespace/s/".to_owned(), PolicyEdit::Set("{}".into()))];
-        let policies = Policies::default().edited(changed_at, a, &edits).unwrap();
-        let view = View::clone(&scene.view(a, &[])).with_namespaces(&policies);
-        scene.feed(a, Input::View(Arc::new(view)));
-        run_for(&mut scene, 15_000, &[]);
+        turn_history_off(&mut scene, a, changed_at);
         assert_eq!(nodes.map(|node| scene.report(node).history_bytes > 0), [is_kept; 3]);
     }
+}
+
+#[test]
+fn changes_that_a_recovery_discarded_are_freed_when_the_history_is_turned_off() {
+    let (mut scene, nodes @ [a, ..]) = history_scene();
+    write(&mut scene, a, "s/g/old", &[]);
+    lose_quorum(&mut scene, nodes);
+    recover(&mut scene, nodes);
+    // The replicas notice the history only at their next check.
+    run_for(&mut scene, 3_000, &[]);
+    assert!(scene.report(a).history_bytes > 0);
+    let now = scene.wall_clock();
+    turn_history_off(&mut scene, a, now);
+    assert_eq!(nodes.map(|node| scene.report(node).history_bytes), [0; 3]);
 }
