@@ -62,6 +62,26 @@ def test_cluster_backup_is_restored_by_the_new_binary_and_back(source: Source, t
             cluster.run(binary, "backup --to", backup)
 
 
+def test_old_command_backs_up_a_node_that_has_not_restarted_since_the_upgrade(tmp_path: Path) -> None:
+    # With this many policies, a node could save their changes in a file that the old command does not know.
+    prefixes = [f"tenant{number}/" for number in range(70)]
+    with Cluster(tmp_path / "cluster", OLD, size=1) as cluster:
+        data = cluster.directory(0) / "data"
+        cluster.start_all(OLD)
+        cluster.restart(0, NEW)
+        old_version = cluster.request("GET", "/cluster").json()["cluster_version"]
+        cluster.run(NEW, "cluster upgrade")
+        wait_until(lambda: cluster.request("GET", "/cluster").json()["cluster_version"] > old_version)
+        for prefix in prefixes:
+            assert cluster.request("PUT", f"/admin/namespaces/{prefix}", json={"max_bytes": 10**6}).is_success
+        cluster.run(OLD, "backup", data, "--to", tmp_path / "backup")
+        cluster.kill(0)
+        cluster.run(NEW, "restore --force", tmp_path / "backup", "--to", data)
+        cluster.start_all(NEW)
+        restored = cluster.request("GET", "/admin/namespaces").json()["namespaces"]
+        assert {namespace["prefix"] for namespace in restored} == set(prefixes)
+
+
 def test_export_is_imported(source: Source, tmp_path: Path) -> None:
     with Cluster(tmp_path, NEW, size=1) as cluster:
         cluster.start_all(NEW)

@@ -105,6 +105,15 @@ def test_data_survives_upgrade_downgrade_and_new_cluster_version(tmp_path: Path)
         disable_authentication(cluster)
 
 
+@pytest.mark.parametrize("binary", [OLD, NEW], ids=["old", "new"])
+def test_command_confirms_a_change_at_a_node_of_either_binary(tmp_path: Path, binary: str) -> None:
+    with Cluster(tmp_path, OLD, size=1) as cluster:
+        cluster.start_all(binary)
+        cluster.run(NEW, "namespace set cache/ --ttl 1h --force")
+        (namespace,) = cluster.request("GET", "/admin/namespaces").json()["namespaces"]
+        assert (namespace["prefix"], namespace["ttl_ms"]) == ("cache/", 3_600_000)
+
+
 @pytest.mark.parametrize(("before", "after"), [(OLD, NEW), (NEW, OLD)], ids=["up", "back"])
 def test_hints_of_one_binary_are_delivered_by_the_other(tmp_path: Path, before: str, after: str) -> None:
     keys = [f"key{number}" for number in range(10)]
