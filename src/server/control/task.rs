@@ -208,8 +208,8 @@ impl ControlTask {
                 }
             }
         }
-        self.handle(ControlInput::Detector(DetectorInput::Leave), &mut effects);
-        if !self.control.view().peers.is_empty() {
+        // If another process has this identity, peers would take that one for gone, and dial this one's address.
+        if !matches!(self.halted, Some(ServeError::IdentityTaken(_))) {
             self.announce_leave(&mut effects).await;
         }
         // During a requested shutdown, keep the snapshot channel open until the drivers have exited. Otherwise exit
@@ -360,6 +360,10 @@ impl ControlTask {
     }
 
     async fn announce_leave(&mut self, effects: &mut Vec<ControlEffect>) {
+        self.handle(ControlInput::Detector(DetectorInput::Leave), effects);
+        if self.control.view().peers.is_empty() {
+            return;
+        }
         let gossip = async {
             while let Some(packet) = self.endpoint.recv().await {
                 self.handle(ControlInput::Detector(packet), effects);

@@ -199,6 +199,7 @@ fn stale_copy_exits_without_displacing_the_original() {
     write(twin.wait_ready(), group(1), "2", &[]);
     a.signal(Signal::CONT);
     assert_eq!(wait_for("the copy to exit", || twin.exit_status()), Some(DUPLICATE_IDENTITY), "{}", a.log());
+    assert!(!twin.log().contains("member left"), "the copy must not announce that the original has left");
     assert_readable(&a, 0..2 * KEYS, "all");
     assert_eq!(a.exit_status(), None);
 
