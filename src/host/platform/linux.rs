@@ -11,7 +11,7 @@ use procfs::process::{Process, all_processes};
 use rustix::fs::{AtFlags, CWD, FallocateFlags, Mode, OFlags, fallocate, linkat};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use rustix::process::{getpid, set_child_subreaper};
-use socket2::Socket;
+use socket2::{SockFilter, Socket};
 use std::fs::File;
 use std::io::{self, IoSliceMut};
 use std::net::UdpSocket;
@@ -46,6 +46,18 @@ impl Platform for Linux {
 
     fn limit_unsent(&self, listener: &Socket, bytes: u32) -> io::Result<()> {
         listener.set_tcp_notsent_lowat(bytes).or_else(|_| Portable.limit_unsent(listener, bytes))
+    }
+
+    fn ignore_new_connections(&self, listener: &Socket) -> io::Result<()> {
+        const TCP_FLAGS_OFFSET: u32 = 13;
+        const SYN: u32 = 0x02;
+        // A connection whose handshake ends later inherits the filter, so it must pass all other packets.
+        listener.attach_filter(&[
+            SockFilter::new((BPF_LD | BPF_B | BPF_ABS) as u16, 0, 0, TCP_FLAGS_OFFSET),
+            SockFilter::new((BPF_JMP | BPF_JSET | BPF_K) as u16, 0, 1, SYN),
+            SockFilter::new((BPF_RET | BPF_K) as u16, 0, 0, 0),
+            SockFilter::new((BPF_RET | BPF_K) as u16, 0, 0, u32::MAX),
+        ])
     }
 
     fn steer_quic_packets(&self, first: &UdpSocket, prefix: [u8; 4], sockets: u8) -> io::Result<()> {
@@ -150,4 +162,28 @@ fn steering_program(prefix: [u8; 4], sockets: u8) -> [sock_filter; 10] {
         statement(BPF_RET | BPF_A, 0),
         statement(BPF_RET | BPF_K, 0),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use socket2::SockRef;
+    use std::io::{Read, Write};
+    use std::net::{TcpListener, TcpStream};
+    use std::time::Duration;
+
+    #[test]
+    fn listener_that_ignores_new_connections_keeps_the_queued_ones() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut queued = TcpStream::connect(address).unwrap();
+        Linux.ignore_new_connections(&SockRef::from(&listener)).unwrap();
+        let late = TcpStream::connect_timeout(&address, Duration::from_millis(50));
+        assert_eq!(late.unwrap_err().kind(), io::ErrorKind::TimedOut);
+
+        queued.write_all(b"request").unwrap();
+        let mut received = [0; 7];
+        listener.accept().unwrap().0.read_exact(&mut received).unwrap();
+        assert_eq!(&received, b"request");
+    }
 }

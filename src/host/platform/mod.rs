@@ -53,6 +53,12 @@ pub trait Platform: Sync {
         listener.set_send_buffer_size(2 * bytes as usize)
     }
 
+    /// Stops the kernel from queuing further connections for `listener`. Their clients get no response until they try
+    /// again, about a second later. The default does nothing.
+    fn ignore_new_connections(&self, _listener: &Socket) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Chooses the socket for each QUIC packet among the `sockets` sockets that share the port of `first`, numbered in
     /// the order of binding. If the destination connection id starts with `prefix`, its next byte modulo `sockets` is that
     /// number. All other packets go to `first`.

@@ -160,7 +160,10 @@ impl Acceptor {
             }
         }
         // Connections that are still in the kernel's backlog would be reset when the listener closes, so accept them
-        // first.
+        // first. Their clients could not tell whether a write was executed.
+        if let Err(error) = platform().ignore_new_connections(&SockRef::from(&listener)) {
+            tracing::warn!(%error, "cannot stop new connections; those that arrive as the socket closes are reset");
+        }
         if let Ok(listener) = listener.into_std() {
             for _ in 0..BACKLOG {
                 let Ok((stream, _)) = listener.accept() else { break };
