@@ -28,7 +28,7 @@ impl WatchedMap {
     }
 
     /// Applies an event. Returns a description if it takes its key back to an older state.
-    pub(super) fn apply(&mut self, event: &WatchEvent) -> Option<String> {
+    pub(super) fn apply(&mut self, event: &WatchEvent, is_strong: impl Fn(&Key) -> bool) -> Option<String> {
         let WatchEvent::Changed(key, state) = event else {
             if *event == WatchEvent::Reset {
                 self.live.clear();
@@ -49,6 +49,11 @@ impl WatchedMap {
                 highest.is_some_and(|highest| dot.counter <= highest && !old.has(dot))
             }
             _ if self.revisions.contains_key(key) => false,
+            // The first strong write of an adopted key can be a delete. Keep the context, to notice if a version returns.
+            None if is_strong(key) => {
+                self.last.insert(key.clone(), Outline { context: old.context.clone(), ..new.clone() });
+                false
+            }
             // The event of a deleted counter hides its versions. They reappear beside a concurrent increment.
             _ if old.versions.is_empty() && state.versions.iter().any(|version| version.content.is_counter()) => {
                 new.live_dots().is_subset(&old.context)
@@ -92,16 +97,24 @@ mod tests {
     fn return_of_a_deleted_version_and_loss_of_a_new_one_are_reported() {
         for (older, newer) in [(changed(&[1], &[1]), changed(&[], &[1, 2])), (changed(&[], &[]), changed(&[1], &[1]))] {
             let mut map = WatchedMap::default();
-            assert_eq!([map.apply(&older), map.apply(&newer), map.apply(&newer)], [None, None, None]);
-            assert!(map.apply(&older).is_some());
+            assert_eq!([&older, &newer, &newer].map(|event| map.apply(event, |_| false)), [None, None, None]);
+            assert!(map.apply(&older, |_| false).is_some());
         }
+    }
+
+    #[test]
+    fn adopted_key_can_be_deleted_but_must_not_return() {
+        let mut map = WatchedMap::default();
+        let [value, absent] = [changed(&[1], &[1]), changed(&[], &[])];
+        assert_eq!([&value, &absent, &absent].map(|event| map.apply(event, |_| true)), [None, None, None]);
+        assert!(map.apply(&value, |_| true).is_some());
     }
 
     #[test]
     fn strong_key_goes_back_if_an_earlier_revision_returns() {
         let reports = |states: &[&[u64]]| {
             let mut map = WatchedMap::default();
-            states.iter().filter_map(|live| map.apply(&changed_by(Actor::STRONG, live, live))).count()
+            states.iter().filter_map(|live| map.apply(&changed_by(Actor::STRONG, live, live), |_| true)).count()
         };
         assert_eq!(reports(&[&[2], &[3], &[3], &[], &[5]]), 0);
         assert_eq!((reports(&[&[3], &[2]]), reports(&[&[3], &[], &[3]])), (1, 1));

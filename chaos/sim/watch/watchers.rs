@@ -197,13 +197,16 @@ impl Watchers {
         cx.record(node, "watch events", index as u64, events.len() as u64);
         // The store itself can go back if it loses durable data.
         let is_lossless = nodes.disk_losses() == 0 && cx.config().durability == Durability::Fsync;
+        let layout = nodes.newest_layout();
         for event in &events {
             cx.count(match event {
                 WatchEvent::Changed(..) => "watch: key changed",
                 WatchEvent::Synced => "watch: synced",
                 WatchEvent::Reset => "watch: reset",
             });
-            if let Some(detail) = watcher.map.apply(event).filter(|_| is_lossless) {
+            if let Some(detail) =
+                watcher.map.apply(event, |key| layout.is_strong(key.as_bytes())).filter(|_| is_lossless)
+            {
                 cx.fail(Property::Watch, detail);
             }
         }
