@@ -1,7 +1,8 @@
 //! `POST /batch`: several operations in one request, each with the result that it would have on its own.
 
+use super::batch_results::{MAX_BATCH_VALUE_BYTES, ResultKind, ResultList};
 use super::conditions::invalid_at;
-use super::key_response::{KeyResponse, Payload};
+use super::key_response::KeyResponse;
 use super::parameters::BATCH;
 use super::query::{self, KeyQuery};
 use super::{explain, headers, read};
@@ -18,57 +19,15 @@ use dunlin_api::{Batch, BatchOperation, BatchResult, BatchResults, Code, Limit, 
 use dunlin_core::replication::TransactionError;
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::filter::{Patch, PatchFormat, Pointer, quote_operands};
-use dunlin_runtime::fairness::{FairSemaphore, Permit};
 use dunlin_service::kv::{
     self as kv, GetRequest, KeyValueService, Operation, Preconditions, Reply, RequestOptions, ServiceError,
     StoredHeaders, Trace, Ttl, ValueAttributes, Write, WriteRequest, check_idempotent,
 };
-use hyper::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use std::ops::ControlFlow;
 
-/// Maximum total size of the values in a batch response, in bytes. The response is built in memory.
-pub const MAX_BATCH_VALUE_BYTES: usize = 16 << 20;
-
-/// A 409 up to this size in bytes does not count toward [`MAX_BATCH_VALUE_BYTES`], so that a write that exceeds a sibling
-/// limit is always reported as such.
-const MAX_UNCOUNTED_CONFLICT_BYTES: usize = 4 << 10;
-
-/// The first values of a batch, up to this size in bytes, do not count toward the budget that all batches share. Small
-/// batches therefore succeed while large ones exhaust it.
-const UNSHARED_VALUE_BYTES: usize = 64 << 10;
-
-const REMEDY: &str = "send the operations on this key separately";
-
-/// The memory for the values in one batch response.
-struct ValueBudget<'a> {
-    shared: &'a FairSemaphore,
-    used_bytes: usize,
-    permits: Vec<Permit>,
-}
-
-impl ValueBudget<'_> {
-    fn new(shared: &FairSemaphore) -> ValueBudget<'_> {
-        ValueBudget { shared, used_bytes: 0, permits: Vec::new() }
-    }
-
-    /// Reserves `bytes` until the budget is dropped. Fails with 503 if this batch or all batches together are too large.
-    fn reserve(&mut self, bytes: usize) -> Result<(), Problem> {
-        let total = self.used_bytes + bytes;
-        if total > MAX_BATCH_VALUE_BYTES {
-            let detail = format!("the values in this batch response exceed {MAX_BATCH_VALUE_BYTES} bytes; {REMEDY}");
-            return Err(Problem::new(Code::Overloaded, detail).limit(MAX_BATCH_VALUE_BYTES));
-        }
-        if total > UNSHARED_VALUE_BYTES && bytes > 0 {
-            let permit = self.shared.try_acquire(bytes);
-            let detail = || format!("the node has no memory left for the values of batches; {REMEDY}");
-            self.permits.push(permit.ok_or_else(|| Problem::new(Code::Overloaded, detail()))?);
-        }
-        self.used_bytes = total;
-        Ok(())
-    }
-}
+/// The usual size in bytes of a result without its stored data.
+const RESULT_BYTES: usize = 256;
 
 /// The `key` and `key_b64` fields of an operation. Its result repeats them.
 pub(super) type KeyFields = (Option<String>, Option<String>);
@@ -89,15 +48,18 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
     let service = &request.state.service;
     let options =
         headers::in_transaction(KeyQuery::parse(&BATCH, request.head.uri.query())?.options, &request.head.headers)?;
-    let received = request.read_body(MAX_BATCH_BYTES).await?;
-    let batch = parse_batch(&received.value)?;
+    let mut received = request.read_body(MAX_BATCH_BYTES).await?;
+    // The parsed operations take the place of the body in its budget.
+    let body = std::mem::take(&mut received.value);
+    let batch = parse_batch(&body)?;
     let mut operations = Vec::new();
     let mut slots = Vec::new();
     for (index, operation) in batch.ops.into_iter().enumerate() {
         let (key, parsed) = parse(operation, options).map_err(|reason| malformed(&format!("ops[{index}] {reason}")))?;
         slots.push((key, parsed.map(|operation| operations.push(operation)).err()));
     }
-    let idempotency_key = idempotency::key_of(&request.caller, &request.head, &received.value)?;
+    let idempotency_key = idempotency::key_of(&request.caller, &request.head, &body)?;
+    drop(body);
     if let Some(idempotency_key) = idempotency_key {
         for operation in &operations {
             if let Operation::Write(write, _) = operation {
@@ -105,42 +67,29 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
             }
         }
     }
-    let labels: Vec<_> = operations.iter().map(metric_label).collect();
     let mut summary = Operations::new(&request.caller, &operations);
     summary.count_for(&request.caller, service);
-    let mut budget = ValueBudget::new(&request.state.batch_values);
-    let mut executed = Vec::from_iter(operations.iter().map(|_| None));
-    let mut no_room = None;
+    let mut list = ResultList::new(&operations, &request.state.batch_values);
     let trace = Trace::new(options.explain);
-    let on_reply = |index: usize, mut reply: Reply<kv::Response<'_>>| {
-        trace.add(reply.explanation.take());
-        let Some(slot) = executed.get_mut(index) else { return ControlFlow::Continue(()) };
-        match result_of(reply, service, &mut budget) {
-            Ok(result) => *slot = Some(result),
-            Err(problem) => {
-                no_room = Some(problem);
-                return ControlFlow::Break(());
-            }
-        }
-        ControlFlow::Continue(())
+    let on_reply = |index: usize, reply: Reply<kv::Response<'_>>| {
+        trace.add(reply.explanation);
+        list.set(index, read::render_result(reply.result, reply.condition, service))
     };
     service.execute(&request.caller, operations.into_iter(), idempotency_key, on_reply).await;
-    let dropped = || {
-        let problem = no_room.clone().unwrap_or_else(|| ServiceError::UnexpectedOutcome { in_doubt: true }.into());
-        KeyResponse::from(problem).into_batch_result()
-    };
-    let mut executed = Vec::from_iter(executed.into_iter().map(|result| result.unwrap_or_else(dropped)));
-    for (label, result) in labels.into_iter().zip(&mut executed) {
+    let mut executed = Vec::with_capacity(slots.len());
+    for (kind, mut result) in list.drain() {
         if let Some(problem) =
             result.problem.as_mut().filter(|problem| problem.status == 504 && idempotency_key.is_some())
         {
             problem.retryable = Some(true);
         }
-        count_result(service, label, result);
+        count_result(service, kind, &result);
+        executed.push(result);
     }
     if !executed.is_empty() && executed.iter().all(is_reuse_of_idempotency_key) {
         return Err(TransactionError::IdempotencyKeyReused.into());
     }
+    let expected_bytes = list.stored_bytes() + slots.len() * RESULT_BYTES;
     let mut executed = executed.into_iter();
     let results = slots.into_iter().filter_map(|((key, key_b64), invalid)| {
         let result =
@@ -148,7 +97,7 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
         summary.add_result(&result);
         Some(BatchResult { key, key_b64, ..result })
     });
-    let mut response = response::json(StatusCode::OK, &BatchResults { results: results.collect() });
+    let mut response = response::large_json(&BatchResults { results: results.collect() }, expected_bytes);
     response::set_untrusted(&mut response);
     explain::set(&mut response, trace.explanation(service.core()), service);
     response.extensions_mut().insert(summary);
@@ -170,11 +119,8 @@ fn is_reuse_of_idempotency_key(result: &BatchResult) -> bool {
     result.problem.as_ref().is_some_and(|problem| problem.code == "idempotency_key_reused")
 }
 
-fn metric_label(operation: &Operation) -> &'static str {
-    if matches!(operation, Operation::Get(_)) { "batch_read" } else { "batch_write" }
-}
-
-fn count_result(service: &KeyValueService, label: &'static str, result: &BatchResult) {
+fn count_result(service: &KeyValueService, kind: ResultKind, result: &BatchResult) {
+    let label = if kind == ResultKind::Get { "batch_read" } else { "batch_write" };
     service.metrics().count_batch_operation(label);
     // A healthy node also refuses the values that exceed the limit of one response.
     if let Some(problem) = &result.problem
@@ -321,33 +267,4 @@ pub(crate) fn parse_ttl(ttl: TimeToLive) -> Result<Ttl, Problem> {
         TimeToLive::Text(text) => text.0,
     };
     query::ttl("ttl", text.trim())
-}
-
-/// Encodes a reply. Fails with 503 if it is that of a read whose values do not fit into `budget`.
-fn result_of(
-    reply: Reply<kv::Response<'_>>,
-    service: &KeyValueService,
-    budget: &mut ValueBudget<'_>,
-) -> Result<BatchResult, Problem> {
-    let response = read::render_result(reply.result, reply.condition, service);
-    let bytes = match &response.payload {
-        Payload::Value(content) => content.value.len(),
-        Payload::Problem(problem) if response.status == StatusCode::CONFLICT => {
-            Some(response::to_json(&problem.details).len())
-                .filter(|bytes| *bytes > MAX_UNCOUNTED_CONFLICT_BYTES)
-                .unwrap_or(0)
-        }
-        _ => 0,
-    };
-    match budget.reserve(bytes) {
-        Ok(()) => Ok(response.into_batch_result()),
-        // A value with a condition is that of a patch. It has been applied, so the client must not repeat it.
-        Err(_) if response.condition.is_some() => Ok(BatchResult {
-            value: None,
-            truncated: Some(true),
-            size: Some(bytes as u64),
-            ..response.into_batch_result()
-        }),
-        Err(problem) => Err(problem),
-    }
 }

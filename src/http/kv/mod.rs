@@ -1,6 +1,7 @@
 //! The key-value endpoints. They translate between HTTP and the types of [`service`](dunlin_service::kv).
 
 mod batch;
+mod batch_results;
 mod conditions;
 mod explain;
 mod headers;
@@ -19,7 +20,7 @@ mod transactions;
 mod txn;
 mod value;
 
-pub use batch::MAX_BATCH_VALUE_BYTES;
+pub use batch_results::MAX_BATCH_VALUE_BYTES;
 pub(super) use history::routes as history_routes;
 pub use read::MAX_CONFLICT_BYTES;
 pub(super) use routes::{QUORUM_ERRORS, WRITE_ERRORS, WRITE_HEADERS, lock_routes, routes, transaction_routes};

@@ -42,9 +42,11 @@ use serde_json::json;
 pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
     let service = &request.state.service;
     let options = KeyQuery::parse(&TXN, request.head.uri.query())?.options;
-    let received = request.read_body(MAX_BATCH_BYTES).await?;
+    let mut received = request.read_body(MAX_BATCH_BYTES).await?;
     let idempotency_key = idempotency::key_of(&request.caller, &request.head, &received.value)?;
-    let txn: Txn = batch::parse_body(&received.value).map_err(|error| malformed(&error.to_string()))?;
+    // The parsed operations take the place of the body in its budget.
+    let parsed = batch::parse_body(&std::mem::take(&mut received.value));
+    let txn: Txn = parsed.map_err(|error| malformed(&error.to_string()))?;
     let max = MAX_BATCH_OPERATIONS;
     if txn.comparisons.len().max(txn.then.len()).max(txn.otherwise.len()) > max {
         let detail = format!("each list of a transaction may have at most {max} entries");

@@ -252,6 +252,8 @@ impl From<ServiceError> for Problem {
             ServiceError::ValuesSkipped(_) => Problem::new(Code::ValuesSkipped, detail),
             ServiceError::InvalidPattern(_) => Problem::new(Code::ParameterInvalid, detail),
             ServiceError::TooManyListings | ServiceError::FilterTimeout => Problem::new(Code::Overloaded, detail),
+            ServiceError::ResponseFull { limit } => Problem::transient(Code::Overloaded, detail).limit(limit),
+            ServiceError::NoMemoryForValues | ServiceError::EarlierTimeout => Problem::transient(Code::Overloaded, detail),
             ServiceError::ChangeBlocked(_) => Problem::transient(Code::NotReady, format!("{detail}; {SAFE_TO_RETRY}")),
             ServiceError::ShuttingDown => Problem::new(Code::NotReady, detail),
             ServiceError::UnexpectedOutcome { in_doubt } => Failure::Internal { in_doubt }.into(),

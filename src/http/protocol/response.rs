@@ -39,6 +39,15 @@ pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> Response {
     with_body(status, "application/json", to_json(value))
 }
 
+/// Like [`json`] with status 200, for about `expected_bytes`. A buffer that grows by doubling would need up to three times
+/// as much memory.
+pub(crate) fn large_json(value: &impl Serialize, expected_bytes: usize) -> Response {
+    let mut body = Vec::with_capacity(expected_bytes);
+    // This cannot fail, as in `to_json`.
+    let _ = serde_json::to_writer(&mut body, value);
+    with_body(StatusCode::OK, "application/json", body)
+}
+
 /// Serializes one of the API's JSON types. This cannot fail, because all their map keys are strings.
 pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).unwrap_or_else(|_| b"null".to_vec())

@@ -228,9 +228,36 @@ pub(super) fn replace_surrogates(text: &[u8]) -> Cow<'_, str> {
     std::str::from_utf8(text).map_or_else(replaced, Cow::Borrowed)
 }
 
+/// Returns the size in bytes that a stored value has in a JSON response: as the contents of a string if it is UTF-8, and
+/// otherwise as base64. That can be six times its own size, so limits on responses must count this.
+pub fn json_bytes(value: &[u8]) -> usize {
+    if str::from_utf8(value).is_err() {
+        return value.len().div_ceil(3) * 4;
+    }
+    let escaped = |byte: &u8| match byte {
+        b'"' | b'\\' | b'\x08' | b'\t' | b'\n' | b'\x0c' | b'\r' => 2,
+        ..b' ' => 6,
+        _ => 1,
+    };
+    value.iter().map(escaped).sum()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn json_bytes_are_those_that_serde_json_writes(text in "(?s)[\\x00-\\x7f\\u{e9}\\u{2028}]{0,20}") {
+            let written = serde_json::to_string(&text).unwrap();
+            proptest::prop_assert_eq!(json_bytes(text.as_bytes()), written.len() - "\"\"".len());
+        }
+    }
+
+    #[test]
+    fn bytes_that_are_not_text_count_as_base64() {
+        assert_eq!([&b"\xff"[..], b"\xff\0\0", b"\xff\0\0\0"].map(json_bytes), [4, 4, 8]);
+    }
 
     #[test]
     fn strings_count_as_one_element() {

@@ -26,7 +26,7 @@ pub use index::{
     IndexDefinition, Lookup, OPAQUE_TERM, entry_header, index_id_of, scope_of, split_entry, split_stored_entry,
 };
 pub use json::MAX_OPERAND_DEPTH;
-pub use json_text::{JsonText, count_elements, is_json, without_byte_order_mark};
+pub use json_text::{JsonText, count_elements, is_json, json_bytes, without_byte_order_mark};
 pub use matcher::{Matcher, PatternError, PatternErrorKind};
 pub use operands::quote_operands;
 pub use patch::{Patch, PatchError, PatchFormat};

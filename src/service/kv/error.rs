@@ -115,6 +115,18 @@ pub enum ServiceError {
     /// The filter of a query was not evaluated within the timeout.
     #[error("the conditions could not be evaluated within the timeout; simplify them, or raise the timeout")]
     FilterTimeout,
+    /// The values in the response to a batch would exceed their limit.
+    #[error("the values in this batch response exceed {limit} bytes; send the operations on this key separately")]
+    ResponseFull {
+        /// The limit in bytes.
+        limit: usize,
+    },
+    /// The batches in progress have used up the memory for their values.
+    #[error("the node has no memory left for the values of batches; send the operations on this key separately")]
+    NoMemoryForValues,
+    /// A write of a batch has not run, because it would have passed an operation that must be repeated.
+    #[error("this write was not executed, because an earlier operation on its key has timed out; repeat both")]
+    EarlierTimeout,
     /// The node is shutting down.
     #[error("the node is shutting down")]
     ShuttingDown,

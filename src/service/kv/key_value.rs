@@ -160,15 +160,15 @@ impl KeyValueService {
     /// Admits, authorizes, charges, runs and counts each of `operations`. The list is not atomic. Operations on the same key
     /// run in order, and different keys run concurrently. An `idempotency_key` makes the writes safe to repeat.
     ///
-    /// `on_reply` gets the index and the reply of each operation as soon as it ends, so that it can drop values that
-    /// exceed a memory budget. It then returns `Break`. The gets that have not started are dropped without a reply, and so
-    /// are the later writes of the keys that remain unread.
+    /// `on_reply` gets the index and the reply of each operation as soon as it ends. If it has no memory for the value of a
+    /// get, it returns `Break` with the error of that get. The gets that have not started then fail with that error, and so
+    /// do the later writes of the keys that remain unread.
     pub async fn execute<'a>(
         &'a self,
         caller: &Caller,
         mut operations: impl ExactSizeIterator<Item = Operation>,
         idempotency_key: Option<IdempotencyKey>,
-        mut on_reply: impl FnMut(usize, Reply<Response<'a>>) -> ControlFlow<()>,
+        mut on_reply: impl FnMut(usize, Reply<Response<'a>>) -> ControlFlow<ServiceError>,
     ) {
         if operations.len() > 1 {
             let mut execution = Execution::new(self, caller, operations, idempotency_key);

@@ -18,6 +18,7 @@ mod error;
 mod execution;
 mod history;
 mod idempotency;
+mod key_order;
 mod key_value;
 mod listing;
 mod preconditions;
