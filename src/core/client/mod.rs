@@ -5,10 +5,12 @@
 mod control;
 mod idempotency;
 mod long_poll;
+mod read_window;
 
 pub use control::{ControlClient, ControlStatus};
 pub use idempotency::{unless_recorded, write_claimed};
 pub use long_poll::LongPoll;
+pub(crate) use read_window::{MAX_PAGE_BYTES, READ_CONCURRENCY, read_window};
 
 use crate::control::View;
 use crate::replication::{ChangesCommand, ClientRequest, Command, ListCommand, Outcome, StrongCommand};

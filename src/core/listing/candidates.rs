@@ -4,8 +4,8 @@
 use super::counters::{CATCH_UP_DELAYS, KnownWrites, divergent_keys, examined_counters};
 use super::page_context::{ListingError, PageContext, unstored_keys};
 use super::snapshot::{Attempt, Snapshot};
-use super::states::{Copies, READ_CONCURRENCY, read_views, stored_keys};
-use crate::client::NodeClient;
+use super::states::{Copies, read_views, stored_keys};
+use crate::client::{NodeClient, READ_CONCURRENCY};
 use crate::replication::{
     Failure, InteractiveOperation, InteractiveRequest, KeyView, ListCommand, Options, Outcome, Quorum, Sloppiness,
     StrongCommand, StrongOperation, StrongOutcome, TransactionId,

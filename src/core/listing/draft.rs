@@ -1,14 +1,13 @@
 //! A page that is being built, and the position at which it ends.
 
-use super::item::ListItem;
+use super::item::{ListDetail, ListItem};
+use crate::client::{MAX_PAGE_BYTES, read_window};
 use crate::replication::MAX_PAGE_KEYS;
 use bytes::Bytes;
+use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{Key, Span};
 use dunlin_store::{KeyPage, KeyQuery, PageEnd};
 use std::collections::BTreeSet;
-
-/// A page ends once its values and terms reach this size in bytes, because it is built in memory.
-const MAX_PAGE_BYTES: usize = 8 << 20;
 
 /// One page of a listing.
 #[derive(Debug, Default)]
@@ -36,7 +35,10 @@ pub(super) struct Draft {
     items: Vec<PlacedItem>,
     /// In the order of a field: the keys of the items.
     keys: BTreeSet<Key>,
+    /// The size of the terms and values in bytes of JSON.
     bytes: usize,
+    /// The largest that one item has added to `bytes`.
+    largest_bytes: usize,
     /// The keys that were reported to have opaque values.
     skipped: BTreeSet<Key>,
 }
@@ -66,6 +68,7 @@ impl Draft {
             items,
             keys: BTreeSet::new(),
             bytes: 0,
+            largest_bytes: 0,
             skipped: BTreeSet::new(),
         }
     }
@@ -99,7 +102,9 @@ impl Draft {
             self.pass(Span::of_prefix(folder));
             item.values = None;
         }
-        self.bytes += term.len() + item.value_bytes();
+        let bytes = term.len() + item.value_bytes();
+        self.bytes += bytes;
+        self.largest_bytes = self.largest_bytes.max(bytes);
         self.items.push(PlacedItem { position, item });
     }
 
@@ -160,6 +165,12 @@ impl Draft {
         self.query
             .limit
             .saturating_sub(self.items.iter().filter(|placed| !self.rest.contains(placed.position())).count())
+    }
+
+    /// Returns the number of candidates to read at once. Before the first, any value may have the maximum size.
+    pub(super) fn read_window(&self, detail: ListDetail) -> usize {
+        let is_unknown = detail == ListDetail::Values && !self.has_progress();
+        read_window(self.bytes, if is_unknown { MAX_INLINE_VALUE_BYTES } else { self.largest_bytes })
     }
 
     pub(super) fn is_too_large(&self) -> bool {

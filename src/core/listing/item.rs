@@ -3,6 +3,7 @@
 use crate::replication::{KeyView, Sibling};
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
 use dunlin_model::causal::TokenSecret;
+use dunlin_model::filter::json_bytes;
 
 /// What a listing returns for each key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -76,7 +77,7 @@ impl ListItem {
     /// Returns the size in bytes of the values that the item holds in memory.
     pub(super) fn value_bytes(&self) -> usize {
         let Some(values) = &self.values else { return 0 };
-        values.siblings.iter().map(|sibling| sibling.content.value.len()).sum()
+        values.siblings.iter().map(|sibling| json_bytes(&sibling.content.value)).sum()
     }
 }
 

@@ -5,8 +5,8 @@ use super::draft::{Draft, ListPage};
 use super::item::{ListDetail, ListItem};
 use super::page_context::{ListingError, PageContext};
 use super::snapshot::{ATTEMPTS, Attempt};
-use super::states::{Copies, READ_CONCURRENCY, read_views, state_of};
-use crate::client::NodeClient;
+use super::states::{Copies, read_views, state_of};
+use crate::client::{NodeClient, READ_CONCURRENCY};
 use crate::replication::{Failure, InteractiveOperation, KeyView, ListCommand, MAX_PAGE_KEYS, Operation, Options};
 use bytes::Bytes;
 use dunlin_model::base::{Key, Span};
@@ -187,7 +187,9 @@ impl Pager {
             let mut page = self.list(io, draft, &query).await?;
             let mut copies = Copies::take_from(&mut page);
             let mut index = 0;
-            for keys in page.keys.chunks(READ_CONCURRENCY) {
+            while let Some(keys) =
+                page.keys.get(index..).and_then(|rest| rest.chunks(draft.read_window(self.detail)).next())
+            {
                 let mut found = self.read_items(io, draft, keys, &mut copies).await?.into_iter().peekable();
                 for key in keys {
                     if let Some((term, item)) = found.next_if(|(_, item)| item.key == *key) {
@@ -200,6 +202,9 @@ impl Pager {
                         }
                     }
                     index += 1;
+                    if draft.is_too_large() {
+                        break;
+                    }
                 }
                 draft.pass_candidate(&page, index - 1);
                 if draft.is_too_large() {

@@ -2,8 +2,8 @@
 
 use super::draft::Draft;
 use super::page_context::{ListingError, PageContext};
-use super::states::{READ_CONCURRENCY, state_of, stored_keys};
-use crate::client::NodeClient;
+use super::states::{state_of, stored_keys};
+use crate::client::{NodeClient, READ_CONCURRENCY};
 use crate::replication::{
     Command, Failure, Hold, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome, Quorum, Sloppiness,
     SnapshotOperation, StrongCommand, StrongOperation, StrongOutcome,

@@ -9,9 +9,6 @@ use dunlin_store::{KeyCopy, KeyPage};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 
-/// Concurrent reads per listing. Bounds the memory for values in flight and leaves capacity for single-key requests.
-pub(super) const READ_CONCURRENCY: usize = 32;
-
 /// The states that arrived with a page: one slot for each of its keys that has not been read yet.
 #[derive(Debug, Default)]
 pub(super) struct Copies(std::vec::IntoIter<Option<KeyCopy>>);

@@ -2,6 +2,7 @@
 
 use crate::base::{Key, WallTime};
 use crate::causal::{Content, Version};
+use crate::filter::json_bytes;
 use crate::ring::History;
 use serde::{Deserialize, Serialize, Serializer};
 use std::collections::BTreeMap;
@@ -136,9 +137,10 @@ impl Change {
         }
     }
 
-    /// Returns the size of the key and the values in bytes.
+    /// Returns the size of the key and the values in bytes of JSON.
     pub fn bytes(&self) -> usize {
-        let values = self.value.iter().chain(&self.previous).map(|value| value.content.bytes());
+        let contents = self.value.iter().chain(&self.previous).map(|value| &value.content);
+        let values = contents.map(|content| content.bytes() - content.value.len() + json_bytes(&content.value));
         self.key.as_bytes().len() + values.sum::<usize>()
     }
 }

@@ -3,7 +3,7 @@
 use super::cursor::WatchCursor;
 use super::scope::overlaps_strong_keys;
 use crate::backup::ChangeReport;
-use crate::client::NodeClient;
+use crate::client::{MAX_PAGE_BYTES, NodeClient, read_window};
 use crate::replication::{
     Changes, ChangesCommand, ChangesExtent, Command, Failure, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome,
     Positions, Quorum, ReadRepair, StrongCommand, StrongOperation, StrongOutcome, Wait, WatchedKeys, WatchedPrefixes,
@@ -11,14 +11,12 @@ use crate::replication::{
 use bytes::Bytes;
 use dunlin_model::base::{Key, NodeId, WallTime, successor};
 use dunlin_model::causal::{Filled, is_deleted};
+use dunlin_model::filter::json_bytes;
 use dunlin_model::ring::Layout;
 use dunlin_store::KeyQuery;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-
-/// The number of keys that one call reads. It bounds the values that a watch holds in memory.
-const MAX_READS: usize = 32;
 
 /// A watch remembers the states of at least this many and at most twice as many keys, to omit repeated events.
 const REMEMBERED_KEYS: usize = 512;
@@ -56,6 +54,8 @@ pub struct Watch {
     starts_with_existing_keys: bool,
     batch: Option<Batch>,
     is_synced: bool,
+    /// The size in JSON of the largest state that the last call has read, in bytes.
+    largest_bytes: usize,
     /// The state in the last event of recent keys, in two generations with the newer one first.
     sent: [BTreeMap<Key, SentState>; 2],
 }
@@ -133,6 +133,7 @@ impl Watch {
             starts_with_existing_keys,
             batch: None,
             is_synced: false,
+            largest_bytes: 0,
             sent: Default::default(),
         }
     }
@@ -171,7 +172,7 @@ impl Watch {
             self.batch = Some(self.batch_of(io, changes).await?.placed());
         }
         let Some(batch) = &self.batch else { return Ok(Vec::new()) };
-        let commands = batch.keys.iter().take(MAX_READS).map(|(key, _)| batch.read_of(key));
+        let commands = batch.keys.iter().take(read_window(0, self.largest_bytes)).map(|(key, _)| batch.read_of(key));
         let reads: Vec<_> = commands.map(|command| io.execute(command)).collect();
         let mut states = Vec::new();
         for outcome in join_all(reads).await {
@@ -237,10 +238,18 @@ impl Watch {
         Ok(batch)
     }
 
-    /// Returns the events for the states of the first keys of the batch.
+    /// Returns the events for the states of the first keys of the batch. The keys that do not fit stay in the batch.
     fn on_states(&mut self, states: Vec<Filled>) -> Vec<WatchEvent> {
         let mut events = Vec::new();
+        let mut total_bytes = 0;
+        self.largest_bytes = 0;
         for mut state in states {
+            if total_bytes >= MAX_PAGE_BYTES {
+                break;
+            }
+            let bytes = state.versions.iter().map(|version| json_bytes(&version.content.value)).sum();
+            total_bytes += bytes;
+            self.largest_bytes = self.largest_bytes.max(bytes);
             // A deleted counter looks the same before and after its tombstone is purged.
             if is_deleted(&state.versions) {
                 state.versions.clear();
