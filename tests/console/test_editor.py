@@ -186,3 +186,30 @@ def test_replacing_a_file_replaces_its_name(admin: Console, cluster: Cluster) ->
         choose_file(admin, name)
         admin.submit("Save")
         assert cluster.get(key).headers["Content-Disposition"] == after
+
+
+def test_large_upload_stores_no_header_that_the_browser_has_added(admin: Console, cluster: Cluster) -> None:
+    admin.open("keys", prefix="uncached/")
+    admin.button("Upload").click()
+    choose_file(admin, "large", bytes(1_100_000))
+    admin.submit("Save")
+    [item] = cluster.request("GET", "/kv?prefix=uncached/&values=true").json()["items"]
+    assert (item["size"], item.get("headers")) == (1_100_000, None)
+
+
+def test_increment_that_is_repeated_after_a_lost_response_counts_once(admin: Console, cluster: Cluster) -> None:
+    def lose_response(route: Route) -> None:
+        route.fetch()
+        route.abort()
+
+    assert cluster.request("PUT", "/admin/namespaces/visits/", {"type": "counter"}).status < 300
+    admin.open("keys", key="visits/home")
+    admin.button("Increment").click()
+    admin.page.route(re.compile("/batch"), lose_response, times=1)
+    admin.button("Increment", admin.dialog).click()
+    expect(admin.dialog.get_by_role("alert")).to_contain_text("did not respond")
+    admin.submit("Increment")
+    assert cluster.get("visits/home").json() == 1
+    admin.button("Increment").click()
+    admin.submit("Increment")
+    assert cluster.get("visits/home").json() == 2

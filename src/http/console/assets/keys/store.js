@@ -105,15 +105,27 @@ function remainingTtl({ expires_at }) {
   return expires_at ? `${Math.max(Math.ceil((Date.parse(expires_at) - serverNow()) / 1000), 1)}s` : 'none';
 }
 
-async function runInBatch(op, key, fields) {
+async function runInBatch(op, key, fields, headers) {
   const {
     results: [result],
-  } = await send('POST', 'batch', { ops: [{ op, key_b64: btoa(key), ...fields }] });
+  } = await send('POST', 'batch', { ops: [{ op, key_b64: btoa(key), ...fields }] }, headers);
   if (result.status >= 300) throw new ApiError({ ...result.problem, status: result.status });
 }
 
-/** Adds the safe integer `by` to a counter. `ttl` applies only if that creates it. */
-export const incrementKey = (key, by, ttl) => runInBatch('increment', key, { by, ttl });
+/** The idempotency key of each increment that has not succeeded yet, and so may be repeated. */
+const unconfirmedIncrements = new Map();
+
+/**
+ * Adds the safe integer `by` to a counter. `ttl` applies only if that creates it. After a failure, a call with the same
+ * arguments is a repeat: the two add `by` once.
+ */
+export async function incrementKey(key, by, ttl) {
+  const request = JSON.stringify([key, by, ttl]);
+  const id = unconfirmedIncrements.get(request) ?? crypto.getRandomValues(new Uint32Array(4)).join('-');
+  unconfirmedIncrements.set(request, id);
+  await runInBatch('increment', key, { by, ttl }, { 'Idempotency-Key': id });
+  unconfirmedIncrements.delete(request);
+}
 
 /**
  * Writes a `Blob`. `base` is the result of `readKey` that the write replaces, or undefined for a new key. Fails with

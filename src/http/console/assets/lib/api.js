@@ -94,12 +94,12 @@ export async function request(method, path, { headers, body, signal, accept = []
 
 export const get = async (path, options) => (await request('GET', path, options)).json();
 
-/** The `conditions` of a request that must not overwrite what another admin has created. */
+/** The headers of a request that must not overwrite what another admin has created. */
 export const IF_ABSENT = { 'If-None-Match': '*' };
 
 /** Sends `body` as JSON, and returns the JSON response, if any. */
-export async function send(method, path, body, conditions) {
-  const headers = { 'Content-Type': 'application/json', ...conditions };
+export async function send(method, path, body, furtherHeaders) {
+  const headers = { 'Content-Type': 'application/json', ...furtherHeaders };
   const response = await request(method, path, { headers, body: body && JSON.stringify(body) });
   return response.status === 204 ? undefined : response.json();
 }
@@ -109,7 +109,8 @@ export function upload(method, path, blob, { headers, signal, onProgress }) {
   return new Promise((resolve, reject) => {
     signal?.throwIfAborted();
     const xhr = new XMLHttpRequest();
-    headers = { ...commonHeaders(), ...headers };
+    // The browser would add its own `Cache-Control` to a conditional write, and the node would store that.
+    headers = { ...commonHeaders(), 'cache-control': '', ...headers };
     xhr.open(method, urlOf(path));
     for (const [name, value] of Object.entries(headers)) xhr.setRequestHeader(name, value);
     xhr.upload.onprogress = (event) => onProgress?.(event.loaded / event.total);
