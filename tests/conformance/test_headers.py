@@ -100,30 +100,22 @@ def test_date_never_hides_a_write_of_the_same_second(node: Node, key: str) -> No
     date = str(node.put(key, "new")["last-modified"])
     for headers in [
         {"If-Modified-Since": date},
+        {"If-Modified-Since": FUTURE},
         {"If-Modified-Since": FUTURE, "If-None-Match": f'"{old.context}"'},
         {"If-Unmodified-Since": PAST, "If-Match": "*"},
         {"If-Range": date, "Range": "bytes=1-"},
     ]:
         response = node.request("GET", key, headers)
         assert (response.status, response.body) == (200, b"new"), headers
-    assert node.request("GET", key, {"If-Modified-Since": FUTURE}).status == 304
 
 
-def test_date_of_a_settled_value_validates_it_until_the_next_write(node: Node, key: str) -> None:
-    started = time.monotonic()
-    early = str(node.put(key, "old")["last-modified"])
-    deadline = time.monotonic() + 30
-    while (date := str(node.request("GET", key)["last-modified"])) == early:
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
-    # Until its timeout of two seconds, another write from the same second could still have arrived.
-    assert time.monotonic() - started >= 1.9
-    assert node.request("GET", key, {"Cache-Control": "no-cache"})["last-modified"] == early
-    assert node.request("GET", key, {"If-Modified-Since": early}).status == 200
-    assert node.request("GET", key, {"If-Modified-Since": date}).status == 304
+def test_date_is_stable_and_holds_until_a_write_of_a_later_second(node: Node, key: str) -> None:
+    date = str(node.put(key, "old")["last-modified"])
     assert node.request("GET", key, {"If-Unmodified-Since": date, "Range": "bytes=1-"}).body == b"old"
+    # Longer than the default timeout, which a slow write can exceed.
+    time.sleep(3.1)
+    assert node.request("GET", key)["last-modified"] == date
     node.put(key, "new")
-    assert node.request("GET", key, {"If-Modified-Since": date}).body == b"new"
     node.request("GET", key, {"If-Unmodified-Since": date}).problem(412, "precondition_failed")
 
 

@@ -12,7 +12,7 @@ use dunlin_service::kv::{
     AttributeError, EntityTags, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, MAX_METADATA_FIELDS, Preconditions,
     RequestOptions, StoredHeaders, Ttl, ValueAttributes,
 };
-use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
@@ -34,10 +34,10 @@ pub(crate) fn preconditions(headers: &HeaderMap) -> Result<Preconditions, Proble
     Ok(Preconditions { context, if_match: tags(IF_MATCH)?, if_none_match: tags(IF_NONE_MATCH)? })
 }
 
-/// Parses the condition `name`. It has no effect if it is not a date, or beside the header `exact` (RFC 9110, section 13.2.2).
-pub(super) fn date_condition(headers: &HeaderMap, name: HeaderName, exact: HeaderName) -> Option<WallTime> {
-    let date = httpdate::parse_http_date(&text(headers.first(name)?)).ok()?;
-    if headers.contains_key(exact) {
+/// Parses `If-Unmodified-Since`. It has no effect if it is not a date, or beside `If-Match` (RFC 9110, section 13.2.2).
+pub(super) fn unmodified_since(headers: &HeaderMap) -> Option<WallTime> {
+    let date = httpdate::parse_http_date(&text(headers.first(IF_UNMODIFIED_SINCE)?)).ok()?;
+    if headers.contains_key(IF_MATCH) {
         return None;
     }
     Some(WallTime(date.duration_since(UNIX_EPOCH).ok()?.as_secs() * 1000))

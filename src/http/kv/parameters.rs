@@ -23,7 +23,6 @@ pub(super) const GET: Endpoint = per_key(
         IF_NONE_MATCH,
         RANGE,
         IF_RANGE,
-        IF_MODIFIED_SINCE,
         IF_UNMODIFIED_SINCE,
         WANT_CONTENT_DIGEST,
         WANT_REPR_DIGEST,
@@ -260,17 +259,11 @@ const IF_RANGE: Parameter = Parameter {
     example: FromResponse { operation_id: "get_value", status: 200, expression: "$response.header.ETag" },
     description: "An ETag. If the key has changed since, or if this is a date, the whole value is returned.",
 };
-const IF_MODIFIED_SINCE: Parameter = header(
-    "If-Modified-Since",
-    Kind::Text,
-    "Sun, 06 Nov 1994 08:49:37 GMT",
-    "Respond with 304 if this `Last-Modified` can only be that of the current value. `If-None-Match` takes precedence.",
-);
 const IF_UNMODIFIED_SINCE: Parameter = header(
     "If-Unmodified-Since",
     Kind::Text,
     "Fri, 01 Jan 2100 00:00:00 GMT",
-    "Proceed only if the value was written before this time. `If-Match` takes precedence.",
+    "Proceed only if the value was last written no later than this second. `If-Match` takes precedence.",
 );
 const CONTENT_DIGEST: Parameter = header(
     "Content-Digest",

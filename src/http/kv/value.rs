@@ -6,12 +6,12 @@ use super::query::KeyQuery;
 use super::representation::TagSuffix;
 use super::{explain, headers, read};
 use crate::idempotency;
-use crate::protocol::accept::{self, Accept, Format};
+use crate::protocol::accept::{self, Accept};
 use crate::protocol::endpoint::Endpoint;
 use crate::protocol::problem::Problem;
 use crate::protocol::request_headers::RareHeaders;
 use crate::protocol::response::{self, Response};
-use crate::protocol::{caching, digest, last_modified, path};
+use crate::protocol::{caching, digest, path};
 use crate::routing::ApiRequest;
 use crate::state::HttpState;
 use crate::streaming;
@@ -19,9 +19,9 @@ use axum::response::IntoResponse;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use dunlin_api::header::{CONSISTENCY, IDEMPOTENCY_KEY, TYPE};
-use dunlin_api::{Code, Consistency, GeneratedKey, Role, Timestamp, text_or_base64};
+use dunlin_api::{Code, Consistency, GeneratedKey, Role, text_or_base64};
 use dunlin_core::replication::IdempotencyKey;
-use dunlin_model::base::{Key, WallTime};
+use dunlin_model::base::Key;
 use dunlin_model::filter::Patch;
 use dunlin_service::auth::Caller;
 use dunlin_service::kv::{
@@ -30,10 +30,7 @@ use dunlin_service::kv::{
 };
 use dunlin_service::watch::get_when_changed;
 use hyper::body::{Body, Incoming};
-use hyper::header::{
-    CONTENT_TYPE, HeaderValue, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_UNMODIFIED_SINCE, LAST_MODIFIED,
-    LOCATION, RANGE,
-};
+use hyper::header::{CONTENT_TYPE, HeaderValue, LOCATION, RANGE};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 
@@ -89,7 +86,7 @@ pub(crate) async fn handle_key(
 #[utoipa::path(get, path = "/kv/{key}", impl_for = GetValue, responses(
     (status = 200, description = "The value with its stored content type, or all values in the format that `Accept` names", content(("*/*"))),
     (status = 206, description = "The bytes of the value that `Range` names", content(("*/*"))),
-    (status = 304, description = "`If-None-Match` matches the current ETag, also after `wait`, or the value is that of `If-Modified-Since`"),
+    (status = 304, description = "`If-None-Match` matches the current ETag, also after `wait`"),
 ))]
 async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -> Result<Response, Problem> {
     let KeyQuery { options, selection, wait, .. } = KeyQuery::parse(&GET, head.uri.query())?;
@@ -112,14 +109,17 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
     };
     let mut response = match reply.result {
         Ok(ref mut read) => {
-            apply_dates(state, head, read, &accept);
+            // `If-Modified-Since` is ignored. A slow write can have an earlier date than the value that it replaces, and two
+            // values can have the same one, so only an ETag shows that a copy is current.
+            if let Some(date) = headers::unmodified_since(&head.headers) {
+                read.apply_unmodified_since(date);
+            }
             let mut response = read_response(state, head, read, &accept).await;
             suffix.append(&mut response);
             if read.is_counter {
                 response::set(&mut response, TYPE, const { HeaderValue::from_static("counter") });
             }
             if let Some(value) = read::raw_value(read, &accept) {
-                set_exact_date(&mut response, state, head, read);
                 // A 304 needs the same policy, because a browser updates its cached headers from it.
                 response::allow_media(&mut response, &value.content.content_type);
                 // A cache with a fresh response would answer a long poll at once.
@@ -134,31 +134,6 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
     set_consistency(&mut response, reply.consistency);
     explain::set(&mut response, reply.explanation, &state.service);
     Ok(response)
-}
-
-fn apply_dates(state: &HttpState, head: &Parts, read: &mut ReadResponse<'_>, accept: &Accept) {
-    if let Some(date) = headers::date_condition(&head.headers, IF_UNMODIFIED_SINCE, IF_MATCH) {
-        read.apply_unmodified_since(date);
-    }
-    // The other formats also show siblings, whose removal changes no date.
-    if let Some(date) = headers::date_condition(&head.headers, IF_MODIFIED_SINCE, IF_NONE_MATCH)
-        && accept.format() == Format::Raw
-    {
-        read.apply_modified_since(date, state.service.now());
-    }
-}
-
-/// Gives a cache a `Last-Modified` with which it can get a 304. Other clients compare the date between responses, so theirs
-/// must not change.
-fn set_exact_date(response: &mut Response, state: &HttpState, head: &Parts, read: &ReadResponse<'_>) {
-    // A write gets its time when it starts, and can take until its timeout to become visible.
-    let settled = || WallTime(state.service.now().0.saturating_sub(state.service.defaults().timeout_ms));
-    if response.status() == StatusCode::OK
-        && !caching::bypasses_caches(&head.headers)
-        && let Some(date) = read.exact_date(settled()).map(Timestamp).and_then(last_modified::value)
-    {
-        response::set(response, LAST_MODIFIED, date);
-    }
 }
 
 async fn read_response(state: &HttpState, head: &Parts, read: &ReadResponse<'_>, accept: &Accept) -> Response {

@@ -44,7 +44,7 @@ pub(crate) fn apply_stored(
 }
 
 /// Returns whether a request has `Cache-Control: no-cache`.
-pub(crate) fn bypasses_caches(request: &HeaderMap) -> bool {
+fn bypasses_caches(request: &HeaderMap) -> bool {
     request.get(CACHE_CONTROL).and_then(|list| list.to_str().ok()).is_some_and(|list| list.contains("no-cache"))
 }
 

@@ -132,7 +132,6 @@ fn is_singleton(name: &HeaderName) -> bool {
             | "content-type"
             | "host"
             | "idempotency-key"
-            | "if-modified-since"
             | "if-range"
             | "if-unmodified-since"
             | "last-event-id"

@@ -8,7 +8,7 @@ use dunlin_api::Consistency;
 use dunlin_core::replication::{Explanation, KeyView, Sibling, WriteResult};
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{Key, WallTime};
-use dunlin_model::causal::{Actor, Token, TokenSecret, WriteMode};
+use dunlin_model::causal::{Actor, Token, TokenSecret};
 use std::fmt;
 
 /// The resolution of an HTTP date.
@@ -208,38 +208,11 @@ impl ReadResponse<'_> {
         self.view.token(&self.secrets.signing(), &self.key, returned.into_iter())
     }
 
-    /// Returns a date that stands for the value alone: its write time, rounded up to a second. All writes from before
-    /// `settled` must have arrived. There is none while another write could get the same date, or if a sibling from the
-    /// following second could have outlived its winner (race rule).
-    pub fn exact_date(&self, settled: WallTime) -> Option<WallTime> {
-        let Sibling { dot, content, .. } = self.only_value()?;
-        let date = WallTime((content.written_at.wall().0 / SECOND_MS + 1) * SECOND_MS);
-        let is_plain = content.mode == WriteMode::Plain && self.selection == Selection::All;
-        ((dot.actor == Actor::STRONG || is_plain) && date <= settled).then_some(date)
-    }
-
-    /// Changes the status to [`ReadStatus::NotModified`] if a client whose copy has this `date` has the current value.
-    pub fn apply_modified_since(&mut self, date: WallTime, now: WallTime) {
-        let Some(value) = self.only_value().filter(|value| value.content.written_at.wall() < date) else { return };
-        // Any other date may be that of a newer sibling, which has since expired or been deleted.
-        let is_current = value.dot.actor == Actor::STRONG || date > now || self.exact_date(now) == Some(date);
-        if self.status == ReadStatus::Ok && is_current {
-            self.status = ReadStatus::NotModified { context: self.context([]) };
-        }
-    }
-
-    /// Changes the status to [`ReadStatus::PreconditionFailed`] unless all values were written before `date`. Write times
-    /// are not rounded down, because the client may have an earlier value from the same second.
+    /// Changes the status to [`ReadStatus::PreconditionFailed`] if a value was written after the second of `date`.
     pub fn apply_unmodified_since(&mut self, date: WallTime) {
-        if self.view.values.iter().any(|value| value.content.written_at.wall() >= date) {
+        if self.view.values.iter().any(|value| value.content.written_at.wall().0 / SECOND_MS > date.0 / SECOND_MS) {
             self.status = ReadStatus::PreconditionFailed { etag: self.context([]) };
         }
-    }
-
-    /// Returns `None` for siblings and counters, because write times do not show when a part of them arrived or expired.
-    fn only_value(&self) -> Option<&Sibling> {
-        let is_alone = self.view.values.len() == 1 && !self.view.hides_expired;
-        self.selected().first().filter(|value| is_alone && !value.content.is_counter())
     }
 
     pub(super) fn evaluate(&self, conditions: &VerifiedPreconditions) -> ReadStatus {
