@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests a built `dunlin` binary from outside.
 #
-# Usage: tests/black_box.sh [conformance] [openapi] [languages] [python-client] [console] [example] [proxies] [alerts] [typescript] [clients] [recipes] [walkthrough] [crosses]     (default: all)
+# Usage: tests/black_box.sh [conformance] [model] [openapi] [languages] [python-client] [console] [example] [proxies] [alerts] [typescript] [clients] [recipes] [walkthrough] [crosses]     (default: all)
 #        DUNLIN_OLD_BINARY=FILE tests/black_box.sh upgrade
 #        tests/black_box.sh traces     (needs a binary built with `--features otlp`)
 #
@@ -100,6 +100,9 @@ run() (
         start_cluster
         "$tools/python" -m pytest --quiet -r s tests/conformance --url "$url" --token "$token"
         ;;
+    model)
+        PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 "$tools/python" -m pytest --quiet tests/model
+        ;;
     openapi)
         install 'schemathesis>=4.32,<5'
         start_cluster
@@ -188,7 +191,7 @@ run() (
     esac
 )
 
-[ $# -gt 0 ] || set -- conformance openapi languages python-client console example proxies alerts typescript clients recipes walkthrough crosses
+[ $# -gt 0 ] || set -- conformance model openapi languages python-client console example proxies alerts typescript clients recipes walkthrough crosses
 for suite in "$@"; do
     printf '==> %s\n' "$suite"
     run "$suite"

@@ -186,7 +186,7 @@ def _patched(document: Any, patch: Any) -> Any:
     for step in patch:
         member = step["path"][1:]
         if not isinstance(document, dict) or (step["op"] != "add" and member not in document):
-            raise RefusedError(409, "test_failed" if step["op"] == "test" else "patch_failed")
+            raise RefusedError(409, "patch_failed")
         if step["op"] == "test" and document[member] != step["value"]:
             raise RefusedError(409, "test_failed")
         if step["op"] == "add":
