@@ -10,14 +10,14 @@ SOURCE = Path(__file__).parent / "src/dunlin/_async_client.py"
 TARGET = SOURCE.with_name("_client.py")
 
 HEADER = '''# Generated from _async_client.py by generate_sync.py. Do not edit.
-# ruff: noqa: I001, UP028
+# ruff: noqa: C416, I001, UP028
 """The synchronous client."""'''
 
 # Regular expressions and their replacements, applied in order.
 RULES = {
     r'\A""".*"""': HEADER,
     r"for asyncio": "with blocking calls",
-    r"import asyncio\n": "",
+    r"import asyncio\n": "import time\n",
     r"an `async with`": "a `with`",
     r"\b(async|await) ": "",
     # Cleanup is shielded because AnyIO, and so Starlette, repeats a cancellation at every `await`.

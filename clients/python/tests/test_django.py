@@ -46,6 +46,14 @@ def test_add_and_incr_are_atomic(cache: DunlinCache) -> None:
     assert cache.incr("n", 2**63 - 1) == cache.get("n") == 2**63 + 8
 
 
+def test_gathered_calls_on_a_key_keep_their_order(cache: DunlinCache) -> None:
+    async def gather() -> list[object]:
+        calls = [cache.aget_or_set("k", 7), cache.aset("k", 1), cache.aincr("k"), cache.aget("k"), cache.adelete("k")]
+        return await asyncio.gather(*calls, cache.aget("k"), cache.aadd("k", 5), cache.adecr("k"))
+
+    assert asyncio.run(gather()) == [7, None, 2, 2, True, None, True, 4]
+
+
 def test_touch_changes_the_expiry_and_incr_keeps_it(cache: DunlinCache, cluster: Cluster, prefix: str) -> None:
     stored_key = f"{prefix}::1:n"
     with Client(cluster.urls) as db:

@@ -7,11 +7,13 @@ import gc
 import itertools
 import multiprocessing
 import signal
+import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
+from pathlib import Path
 from types import FrameType
 from typing import Any
 
@@ -125,6 +127,15 @@ def test_asyncio_client_serves_several_loops_and_processes(db: Client, cluster: 
         with forked(lambda: asyncio.run(read_and_close())):
             loop.run_until_complete(read())
         loop.run_until_complete(read_and_close())
+
+
+@pytest.mark.parametrize("seed", [0, 1])
+def test_resources_return_however_clients_and_loops_are_dropped(cluster: Cluster, key: str, seed: int) -> None:
+    # A name needs the resolver's threads.
+    urls = ",".join(cluster.urls).replace("127.0.0.1", "localhost", 1)
+    command = [sys.executable, str(Path(__file__).with_name("resource_programs.py")), urls, str(seed), key]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=2 * TIMEOUT_SECONDS)
+    assert result.returncode == 0, result.stderr
 
 
 def test_cancellation_ends_only_its_own_request(db: Client, cluster: Cluster) -> None:

@@ -18,7 +18,7 @@ from urllib.request import ProxyHandler, Request, build_opener
 
 import anyio
 import pytest
-from dev_cluster import Cluster, wait_until
+from dev_cluster import TIMEOUT_SECONDS, Cluster, wait_until
 from proxy import Call, Reply, proxy, refuse_idempotency_keys
 
 from dunlin import AsyncClient, Client, Compare, Condition, Entry, Get, Increment, Options, Put, Touch, errors
@@ -91,6 +91,35 @@ def test_lock_excludes_others_and_has_increasing_revisions(db: Client, key: str)
         [*pool.map(hold, range(3))]
     assert events == sorted(events)
     assert len(set(events)) == 3
+
+
+def test_second_lock_of_the_holder_fails_at_once(db: Client, cluster: Cluster, key: str) -> None:
+    async def nest() -> None:
+        async with AsyncClient(cluster.urls) as client, client.lock(key):
+            with pytest.raises(errors.LockHeld, match="not reentrant"):
+                async with client.with_options(timeout=5).lock(key.encode()):
+                    pass
+
+    asyncio.run(asyncio.wait_for(nest(), TIMEOUT_SECONDS))
+    for _ in range(2):
+        with db.lock(key) as lock, db.lock(key + "/other"):
+            with pytest.raises(errors.LockHeld, match="not reentrant"), db.lock(key, wait=TIMEOUT_SECONDS):
+                pass
+            with Client(cluster.urls) as new, pytest.raises(errors.LockHeld, match="not reentrant"):
+                new.lock(key, wait=TIMEOUT_SECONDS).__enter__()
+            assert listed_lock(db, key).revision == lock.revision
+
+
+def test_other_callers_wait_for_a_lock_even_if_they_share_a_thread_or_a_context(db: Client, key: str) -> None:
+    def take() -> None:
+        with pytest.raises(errors.LockHeld, match="another client"), db.lock(key, wait=0.05):
+            pass
+
+    # A thread pool runs the dependencies of several FastAPI requests in one thread, each in its own context.
+    other_request = copy_context()
+    with db.lock(key), ThreadPoolExecutor(1) as pool:
+        other_request.run(take)
+        pool.submit(copy_context().run, take).result()
 
 
 def test_deleted_lock_is_lost_and_eventual_key_is_refused(db: Client, key: str) -> None:
@@ -205,7 +234,7 @@ def test_waiters_are_served_in_order_and_do_not_block_renewals(cluster: Cluster,
 
 
 def test_waiters_beyond_the_limit_poll(cluster: Cluster, other: Client, key: str, monkeypatch: Any) -> None:
-    monkeypatch.setattr("dunlin._concurrency.MAX_WAITING_REQUESTS", 1)
+    monkeypatch.setattr("dunlin._lock.MAX_WAITING_REQUESTS", 1)
 
     async def take(db: AsyncClient, name: str, wait: float | None = None) -> None:
         async with db.lock(name, wait=wait):
@@ -218,8 +247,8 @@ def test_waiters_beyond_the_limit_poll(cluster: Cluster, other: Client, key: str
                 await asyncio.to_thread(wait_until, lambda: count_waiters(other, key) == 1)
                 async with db.lock(key + "/inner"):
                     polling = asyncio.create_task(take(db, key + "/inner"))
-                    with pytest.raises(errors.LockHeld):
-                        await take(db, key + "/inner", wait=0.2)
+                    with pytest.raises(errors.LockHeld, match="another client"):
+                        await asyncio.create_task(take(db, key + "/inner", wait=0.2))
                     assert count_waiters(other, key + "/inner") == 0
                 await polling
             await queued

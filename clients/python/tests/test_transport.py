@@ -18,7 +18,7 @@ from dev_cluster import TIMEOUT_SECONDS
 from proxy import proxy
 
 from dunlin import AsyncClient, Options, _large, errors
-from dunlin._http import Message, Reply
+from dunlin._http import Reply
 
 HEAD = b"HTTP/1.1 200 OK\r\ndunlin-cluster: " + b"7" * 32 + b"\r\n"
 PLAIN = HEAD + b"content-length: 2\r\n\r\nok"
@@ -66,7 +66,7 @@ def test_response_leaves_nothing_for_the_next_one_of_its_connection():
     reply = Reply()
     for first, is_head in [(chunked, False), (HEAD + b"content-length: 9\r\n\r\n", True)]:
         for response in (first, PLAIN):
-            reply.expect(Message(None, [], is_head and response is first, 1.0, 1.0))
+            reply.expect("HEAD" if is_head and response is first else "GET")
             reply.feed(response)
             body = reply.take()
             assert (reply.is_complete, reply.keeps_connection) == (True, True)
@@ -160,6 +160,10 @@ def test_client_that_is_never_closed_logs_nothing(cluster):
             gc.collect()
             await asyncio.sleep(0)
         asyncio.run(drop())
+        loop = asyncio.new_event_loop()
+        loop.run_until_complete(dunlin.AsyncClient(sys.argv[1]).get("k"))
+        loop.close()
+        gc.collect()
         db = dunlin.AsyncClient(sys.argv[1])
         asyncio.new_event_loop().run_until_complete(db.get("k"))
     """

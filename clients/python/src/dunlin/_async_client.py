@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -14,13 +13,14 @@ from typing import Any, BinaryIO, Literal, TypeVar, cast, overload
 from ._blocks import check_finished
 from ._changes import Change, ChangePage, ChangeReader, Since
 from ._concurrency import AsyncSession, AsyncSessions
-from ._connection import GRACE_SECONDS, POLL_SECONDS, Connection
-from ._delivery import Attempt, ConnectionFailure, Outcome, Steps
-from ._http import PoolSettings, Received, TransportError
-from ._large import Download, Uploads, write_all
+from ._connection import Connection
+from ._delivery import Attempt, ConnectionFailure, Outcome, Steps, Waited
+from ._http import TransportError
+from ._large import Download, Uploads
 from ._listing import Listing, OnSkipped, Where
 from ._lock import Lock
 from ._namespaces import change_namespace, list_namespaces
+from ._queue import Access, AsyncPlace, access_of
 from ._strong import Reruns, Transaction
 from ._translation import entry_of_item, listed
 from ._update import Update
@@ -49,7 +49,6 @@ from .values import (
     Upload,
     Value,
     Written,
-    from_fields,
     key_bytes,
 )
 
@@ -59,19 +58,20 @@ T = TypeVar("T")
 class AsyncClient(Connection):
     """A cluster client for asyncio. Call `close`, or use it in an `async with` block.
 
-    Threads and forked processes can share it. An interrupted write has an unknown outcome, and affects no other call.
+    Threads and forked processes can share it. The calls of one thread on one key take effect in the order in which
+    they start. An interrupted write has an unknown outcome.
     """
 
-    def _open(self, settings: PoolSettings) -> None:
-        self._sessions = AsyncSessions(settings, lambda steps: self._drive(steps, is_limited=False))
+    _open = AsyncSessions
+    _sessions: AsyncSessions
 
     async def get(self, key: str | bytes) -> Entry:
         """Returns all values of a key. The entry of an absent key is empty and falsy."""
-        return await self._run(self._operations.get(key))
+        return await self._run(self._operations.get(key), key, Access.READ)
 
     async def head(self, key: str | bytes) -> Head:
         """Returns a key's context and metadata without its value."""
-        return await self._run(self._operations.head(key))
+        return await self._run(self._operations.head(key), key, Access.READ)
 
     async def put(
         self,
@@ -101,18 +101,8 @@ class AsyncClient(Connection):
         raises `IdempotencyKeyReused`. Raises `ParameterInvalid` where the cluster cannot ensure that. By default, the
         client generates one for a strong key.
         """
-        fields = {
-            "key": key,
-            "value": value,
-            "content_type": content_type,
-            "metadata": metadata,
-            "ttl": ttl,
-            "context": context,
-            "only_if": only_if,
-            "headers": headers,
-        }
-        put = from_fields(Put, fields)
-        return await self._run(Uploads(self._operations.with_idempotency_key(idempotency_key)).put(put))
+        put = Put(key, value, content_type, metadata, ttl, context, only_if, headers)
+        return await self._run(Uploads(self._operations.with_idempotency_key(idempotency_key)).put(put), key)
 
     async def post(
         self,
@@ -142,7 +132,7 @@ class AsyncClient(Connection):
     ) -> Written:
         """Deletes a key if it exists. The options are the same as for `put`."""
         operations = self._operations.with_idempotency_key(idempotency_key)
-        return await self._run(operations.delete(Delete(key, context, only_if)))
+        return await self._run(operations.delete(Delete(key, context, only_if)), key)
 
     async def delete_prefix(self, prefix: str | bytes, *, progress: Callable[[int], object] | None = None) -> int:
         """Deletes all keys with a prefix, and returns the number found. An empty prefix raises `ValueError`.
@@ -175,7 +165,7 @@ class AsyncClient(Connection):
         idempotency_key: as for `put`.
         """
         operations = self._operations.with_idempotency_key(idempotency_key)
-        return cast(int, await self._run(operations.apply(Increment(key, by, ttl, field))))
+        return cast(int, await self._run(operations.apply(Increment(key, by, ttl, field)), key, Access.INCREMENT))
 
     async def patch(
         self,
@@ -196,14 +186,14 @@ class AsyncClient(Connection):
         only_if, idempotency_key: as for `put`.
         """
         operations = self._operations.with_idempotency_key(idempotency_key)
-        return await self._run(operations.patch(Patch(key, patch, ttl, only_if)))
+        return await self._run(operations.patch(Patch(key, patch, ttl, only_if)), key)
 
     async def touch(
         self, key: str | bytes, ttl: Ttl | Literal["none"], *, idempotency_key: str | None = None
     ) -> Written:
         """Makes a key expire `ttl` from now, and keeps its value and revision. Raises `NotFound` if absent."""
         operations = self._operations.with_idempotency_key(idempotency_key)
-        return cast(Written, await self._run(operations.apply(Touch(key, ttl))))
+        return cast(Written, await self._run(operations.apply(Touch(key, ttl)), key))
 
     async def put_file(
         self,
@@ -219,15 +209,11 @@ class AsyncClient(Connection):
     ) -> Written:
         """Like `put`, but reads a value of any size from a binary file, 8 MiB at a time."""
         put = Put(key, b"", content_type, metadata, ttl, context, only_if, headers)
-        return await self._run(Uploads(self._operations).put_file(file, put))
+        return await self._run(Uploads(self._operations).put_file(file, put), key)
 
     async def get_file(self, key: str | bytes, file: BinaryIO, *, sibling: str | None = None) -> int:
         """Writes the pieces of `stream` to a blocking binary file, and returns the size of the value."""
-        size = 0
-        async for data in self.stream(key, sibling=sibling):
-            write_all(file, data)
-            size += len(data)
-        return size
+        return await self._run(Download(self._operations, key, sibling, 0, None).write_to(file), key, Access.READ)
 
     async def stream(
         self, key: str | bytes, *, sibling: str | None = None, start: int = 0, only_if: Seen | None = None
@@ -240,7 +226,7 @@ class AsyncClient(Connection):
         only_if: a `Head` that must be unchanged. To resume a download with `start`, pass the same one to both calls.
         """
         download = Download(self._operations, key, sibling, start, only_if)
-        while data := await self._run(download.next()):
+        while data := await self._run(download.next(), key, Access.READ):
             yield data
 
     async def begin_upload(
@@ -253,9 +239,8 @@ class AsyncClient(Connection):
         ttl: PutTtl | None = None,
     ) -> Upload:
         """Starts a value that is sent in parts. Another process can continue the upload within 24 idle hours."""
-        return await self._run(
-            Uploads(self._operations).begin(Put(key, b"", content_type, metadata, ttl, headers=headers))
-        )
+        put = Put(key, b"", content_type, metadata, ttl, headers=headers)
+        return await self._run(Uploads(self._operations).begin(put))
 
     async def put_part(self, upload: Upload, number: int, data: bytes) -> None:
         """Stores or replaces part `number` (1 to 10,000). Parts may be sent in any order and concurrently."""
@@ -270,7 +255,7 @@ class AsyncClient(Connection):
     ) -> Written:
         """Joins the parts and writes the value. `context` and `only_if` are the same as for `put`."""
         put = Put(upload.key, b"", context=context, only_if=only_if)
-        return await self._run(Uploads(self._operations).complete(upload, put))
+        return await self._run(Uploads(self._operations).complete(upload, put), upload.key)
 
     async def abort_upload(self, upload: Upload) -> None:
         """Discards an upload and its parts."""
@@ -287,11 +272,11 @@ class AsyncClient(Connection):
         siblings (none if one has none). To change them, return a `Sibling`. A `str` for a value with a
         `content-encoding` raises `TypeError`.
         """
-        return await self._run(Update(self._operations, key).apply(change))
+        return await self._run(Update(self._operations, key).apply(change), key)
 
     async def resolve(self, key: str | bytes, merge: Merge) -> Entry:
         """Reads a key. If it has several values, first replaces them with the result of `merge`, as `update` does."""
-        return await self._run(Update(self._operations, key).resolve(merge))
+        return await self._run(Update(self._operations, key).resolve(merge), key)
 
     async def batch(self, operations: Iterable[Operation], *, return_exceptions: bool = False) -> Sequence[Result]:
         """Runs many operations in few requests and returns their results in order.
@@ -302,7 +287,8 @@ class AsyncClient(Connection):
 
         return_exceptions: runs all operations, and returns the error of each failed one as its result.
         """
-        return await self._run(self._operations.batch([*operations], return_exceptions=return_exceptions))
+        items = [*operations]
+        return await self._run(self._operations.batch(items, return_exceptions=return_exceptions), *access_of(items))
 
     async def txn(
         self,
@@ -320,7 +306,8 @@ class AsyncClient(Connection):
         idempotency_key: as for `put`. By default, the client generates one.
         """
         operations = self._operations.with_idempotency_key(idempotency_key)
-        return await self._run(operations.txn(compare, [*then], [*otherwise]))
+        compare, then, otherwise = [*compare], [*then], [*otherwise]
+        return await self._run(operations.txn(compare, then, otherwise), *access_of([*compare, *then, *otherwise]))
 
     @overload
     def list(
@@ -467,12 +454,7 @@ class AsyncClient(Connection):
             raise ValueError("the limit of a page must be at least 1")
         listing = Listing(prefix, start, end, reverse=reverse, limit=limit, value=value, where=where, order_by=order_by)
         listing = replace(listing, cursor=cursor or "", delimiter=delimiter, values=True, on_skipped=on_skipped)
-        items: list[Entry] = []
-        prefixes: list[str] = []
-        async for page in self._pages(listing):
-            items.extend(map(entry_of_item, page["items"]))
-            prefixes.extend(folder.key for folder in listing.folders(page))
-        return Page(items, prefixes, listing.cursor, listing.skipped)
+        return listing.joined([page async for page in self._pages(listing)])
 
     async def watch(
         self, prefix: Prefixes = "", *, values: bool = True, initial: bool = False, after: str | None = None
@@ -488,42 +470,23 @@ class AsyncClient(Connection):
         initial: whether to start with a put for each existing key.
         after: the `cursor` of an event, to resume an earlier watch of the same prefixes.
         """
-        await self._check_nodes()
         watch = Watch(self._operations.nodes, self._operations.options, prefix, values, initial, after)
         while True:
-            if event := watch.disconnection():
-                yield event
-            await asyncio.sleep(watch.attempt.after)
             session = await self._sessions.current()
-            if refusal := await self._refusal(watch.attempt, session):
-                watch.ended(refusal)
-                continue
-            call, stream = self._call(watch.attempt), None
+            response = await self._run(watch.connect())
             try:
-                stream = await session.http.open(call, partial(self._is_frozen, watch.attempt.url))
-                body = b""
-                while stream.status != 200 and (piece := await stream.read()):
-                    body += piece
-                outcome = self._outcome(watch.attempt, Received(stream.status, stream.headers, body))
-                if isinstance(outcome, ConnectionFailure) or stream.status != 200:
-                    session.http.distrust(call)
-                    watch.ended(outcome)
-                    continue
-                watch.connected()
-                while piece := await stream.read():
+                while piece := await response.stream.read():
                     for event in watch.receive(piece):
                         yield event
                     # After a fork, the rest of the stream belongs to the parent.
-                    if await self._sessions.current() is not session or await self._refusal(watch.attempt, session):
-                        watch.reconnect()
+                    if await self._sessions.current() is not session or await self._refusal(response.url, session):
                         break
-                else:
-                    watch.ended(ConnectionFailure(sent=True))
-            except TransportError as error:
-                watch.ended(ConnectionFailure(error.sent, str(error)))
+            except TransportError:
+                pass
             finally:
-                if stream is not None:
-                    await stream.close()
+                await response.stream.close()
+            if disconnected := watch.disconnection(response.url):
+                yield disconnected
 
     async def changes(
         self,
@@ -570,7 +533,7 @@ class AsyncClient(Connection):
         """
         reader = ChangeReader(self._operations, prefix, key, cursor, since, follow, page_size, shard)
         while reader.has_next():
-            yield await self._run(reader.next(), is_limited=not follow)
+            yield await self._run(reader.next(), None if follow or key is ... else key, Access.READ)
 
     @asynccontextmanager
     async def transaction(
@@ -630,32 +593,24 @@ class AsyncClient(Connection):
 
         Raises `LockLost` at the end of the block if another client may have held the lock too. A paused process can
         lose a lock without noticing in time, so pass `Lock.revision` to the protected resource as a fencing token.
-        After a fork, only the parent holds the lock.
+        After a fork, only the parent holds the lock. A thread or task that already holds it gets `LockHeld` at once.
 
         ttl: how long the lock outlives this process. A value below 5 seconds is extended to between 3.4 and 5
         seconds, so that the lock survives the failure of a node.
         wait: how long to wait for another holder before raising `LockHeld`. The default is no limit, or `ttl` if the
         key has a lock that never expires. A key with data raises `WrongType`.
         """
-        lock = Lock(self._operations, key, ttl, wait)
+        lock = Lock(self._operations, self._identity, key, ttl, wait)
         session = await self._sessions.current()
         try:
             async with session.waiting(lock):
-                while True:
-                    with session.waiting_permits.take() as may_wait:
-                        if await self._run(lock._acquire(may_wait=may_wait), is_limited=not may_wait):
-                            break
-                    await asyncio.sleep(lock._poll_delay())
-        except BaseException:
-            await asyncio.shield(self._drive(lock._give_up(), is_limited=False))
-            raise
-        try:
-            async with session.renewing(lock):
+                await self._run(lock._acquire(session.at_node))
+            async with session.renewing(lock, self._drive):
                 yield lock
         except BaseException as error:
-            await asyncio.shield(self._drive(lock._release(error), is_limited=False))
+            await asyncio.shield(self._drive(lock._end(error)))
             raise
-        await asyncio.shield(self._drive(lock._release(None), is_limited=False))
+        await asyncio.shield(self._drive(lock._end(None)))
 
     async def create_scoped_token(
         self,
@@ -710,9 +665,9 @@ class AsyncClient(Connection):
         except BaseException as error:
             level.deactivate()
             try:
-                await self._drive(level.validate(error))
+                await self._run(level.validate(error))
             finally:
-                await asyncio.shield(self._drive(level.discard(error)))
+                await asyncio.shield(self._run(level.discard(error)))
             raise
         await self._run(level.keep())
 
@@ -720,93 +675,65 @@ class AsyncClient(Connection):
         while listing.has_more():
             yield await self._run(self._operations.page(listing))
 
-    async def _run(self, steps: Steps[T], *, is_limited: bool = True) -> T:
-        if self._identity.is_discovery_due() or self._operations.nodes.has_due_checks():
-            await self._check_nodes()
-        return await self._drive(steps, is_limited=is_limited)
-
-    async def _check_nodes(self) -> None:
+    async def _run(self, steps: Steps[T], key: str | bytes | None = None, access: Access = Access.WRITE) -> T:
         session = await self._sessions.current()
-        if self._identity.is_discovery_due():
-            await self._discover(session)
-        nodes = self._operations.nodes
-        for steps in (*nodes.due_probes(), *nodes.due_measurements()):
-            session.start(steps)
-        while nodes.awaits_measurements():
-            await asyncio.sleep(POLL_SECONDS)
+        # Nothing has suspended the call yet, so the queue has the calls in the order in which they have started.
+        place = session.enter(key, access)
+        try:
+            if self._identity.is_discovery_due() or self._operations.nodes.has_due_checks():
+                for pause in self._checks(session):
+                    await asyncio.sleep(pause)
+            return await self._drive(steps, session, place)
+        finally:
+            if place is not None:
+                place.leave()
 
-    async def _discover(self, session: AsyncSession) -> None:
-        identity = self._identity
-        started = time.monotonic()
-        deadline = started + identity.discovery_timeout()
-        if not (pending := session.discovery):
-            pending = set()
-            for probe in identity.probes(pending):
-                session.start(probe)
-            # Other requests share the probes only if no exception has kept one from starting.
-            session.discovery = pending
-        while pending and not identity.is_settled() and time.monotonic() < deadline:
-            await asyncio.sleep(POLL_SECONDS)
-        session.discovery = set()
-        identity.end_discovery(time.monotonic() - started)
+    async def _refusal(self, url: str, session: AsyncSession) -> ConnectionFailure | None:
+        for pause in self._identity.discover(session, self._drive):
+            await asyncio.sleep(pause)
+        return self._identity.refusal(url)
 
-    async def _refusal(self, attempt: Attempt, session: AsyncSession) -> ConnectionFailure | None:
-        if not attempt.request.is_checked:
-            return None
-        if self._identity.is_discovery_due():
-            await self._discover(session)
-        return self._identity.refusal(attempt.url)
-
-    async def _drive(self, steps: Steps[T], *, is_limited: bool = True) -> T:
+    async def _drive(self, steps: Steps[T], session: AsyncSession | None = None, place: AsyncPlace | None = None) -> T:
         try:
             attempt = next(steps)
             while True:
-                attempt = steps.send(await self._send(attempt, is_limited=is_limited))
+                session = session or await self._sessions.current()
+                outcome = await self._send(attempt, session, place)
+                attempt = steps.send(outcome)
+                # A fork or `close` ends the session, but a request that has waited in its queue is still sent.
+                if not isinstance(outcome, Waited):
+                    session = None
         except StopIteration as done:
             result: T = done.value
             return result
 
-    async def _send(self, attempt: Attempt, *, is_limited: bool) -> Outcome:
+    async def _send(self, attempt: Attempt, session: AsyncSession, place: AsyncPlace | None) -> Outcome:
         if attempt.after:
             await asyncio.sleep(attempt.after)
-        session = await self._sessions.current()
-        if attempt.url not in self._identity.trusted and (refusal := await self._refusal(attempt, session)):
-            return refusal
-        if not is_limited or (limit := session.request_limit()) is None:
-            return await self._dispatch(attempt, session)
-        queued_at = time.monotonic()
-        async with limit:
-            # The time behind other requests does not count while the cluster serves those.
-            waited = time.monotonic() - max(queued_at, self._operations.nodes.responded_at)
-            if waited > attempt.request.timeout + GRACE_SECONDS:
-                return ConnectionFailure(sent=False, reason="the client has reached max_connections")
-            return await self._dispatch(attempt, session)
-
-    async def _dispatch(self, attempt: Attempt, session: AsyncSession) -> Outcome:
-        request, exchange = attempt.request, partial(self._exchange, session)
+        if place and attempt.request.is_queued and (waited := await place.wait()) and attempt.is_movable:
+            return waited
+        outcome: Outcome | None = None
         try:
-            # A batch has only one idempotency key, so a write with its own could not be repeated without the others.
-            if request.is_combinable and request.idempotency_key is None:
-                return await session.combined(attempt, exchange)
-            return await (session.shared(attempt, exchange) if request.is_shared else exchange(attempt))
-        except BaseException:
-            # A probe is interrupted whenever the request that it guards has ended.
-            if request.is_checked:
+            if attempt.url not in self._identity.trusted and attempt.request.is_checked:
+                outcome = await self._refusal(attempt.url, session)
+            outcome = outcome or await session.send(attempt, partial(self._exchange, session))
+            return outcome
+        finally:
+            status = None if outcome is None else outcome.status
+            # The call that gets the slot must avoid the node. A probe is interrupted whenever its request has ended.
+            if status is None and attempt.request.is_checked:
                 self._operations.nodes.interrupted(attempt.url)
-            raise
+            if place is not None:
+                place.release(status)
 
     async def _exchange(self, session: AsyncSession, attempt: Attempt) -> Outcome:
         call = self._call(attempt)
         self._operations.nodes.end_batch_turn()
-        is_frozen = partial(self._is_frozen, attempt.url) if self._may_take_long(attempt.request) else None
+        is_frozen = (lambda: self._drive(self._probe(attempt.url))) if self._may_take_long(attempt.request) else None
         try:
-            outcome = self._outcome(attempt, await session.http.exchange(call, is_frozen))
+            response = await session.http.exchange(call, is_frozen)
         except TransportError as error:
             return ConnectionFailure(error.sent, str(error))
-        if isinstance(outcome, ConnectionFailure):
-            session.http.distrust(call)
+        if (outcome := self._outcome(attempt, response)) is not response:
+            await session.http.distrust(call, response)
         return outcome
-
-    async def _is_frozen(self, url: str) -> bool:
-        # A request can still be in progress after `close`, which refuses probes.
-        return not self._sessions.is_closed() and await self._drive(self._probe(url), is_limited=False)

@@ -7,9 +7,8 @@ import math
 import os
 import socket
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 from functools import lru_cache
 from typing import Any, TypeVar
 from weakref import WeakSet
@@ -19,6 +18,7 @@ from aiohttp.abc import AbstractResolver, ResolveResult
 from aiohttp.http import HttpProcessingError
 from yarl import URL
 
+from ._delivery import Response
 from ._http import (
     CHECK_SECONDS,
     CONNECT_SECONDS,
@@ -28,7 +28,6 @@ from ._http import (
     PIECE_BYTES,
     Call,
     PoolSettings,
-    Received,
     TransportError,
 )
 
@@ -124,10 +123,13 @@ class AsyncHttp:
         self._users = 0
         self._is_closing = False
 
-    async def exchange(self, call: Call, is_frozen: IsFrozen | None) -> Received:
+    async def exchange(self, call: Call, is_frozen: IsFrozen | None) -> Response:
         self._users += 1
         try:
             response = await self._send(call, is_frozen)
+            if call.is_stream and response.status == 200:
+                self._users += 1
+                return Response(200, _headers_of(response), b"", stream=AsyncStream(response, is_frozen, self._leave))
             try:
                 is_quick = is_frozen is None or response.content.is_eof()
                 body = await (response.read() if is_quick else _watched(response.read(), is_frozen))
@@ -135,22 +137,15 @@ class AsyncHttp:
                 response.close()
                 raise
             self._used_at = time.monotonic()
-            return Received(response.status, _headers_of(response), body)
+            return Response(response.status, _headers_of(response), body)
         except FAILURES as error:
             raise _failure(error) from error
         finally:
             await self._leave()
 
-    async def open(self, call: Call, is_frozen: IsFrozen | None) -> AsyncStream:
-        self._users += 1
-        try:
-            with _as_transport_error():
-                return AsyncStream(await self._send(call, is_frozen), is_frozen, self._leave)
-        except BaseException:
-            await self._leave()
-            raise
-
-    def distrust(self, call: Call) -> None:
+    async def distrust(self, call: Call, response: Response) -> None:
+        if response.stream is not None:
+            await response.stream.close()
         self._distrusted.add(call.server.origin)
 
     async def close(self) -> None:
@@ -196,13 +191,13 @@ class AsyncStream:
         self, response: aiohttp.ClientResponse, is_frozen: IsFrozen | None, leave: Callable[[], Awaitable[None]]
     ) -> None:
         self._response, self._is_frozen, self._leave = response, is_frozen, leave
-        self.status = response.status
-        self.headers = _headers_of(response)
 
     async def read(self) -> bytes:
         content = self._response.content
-        with _as_transport_error():
+        try:
             return content.read_nowait() or await _watched(content.readany(), self._is_frozen)
+        except FAILURES as error:
+            raise _failure(error) from error
 
     async def close(self) -> None:
         self._response.close()
@@ -255,14 +250,6 @@ async def _without_repeat(request: aiohttp.ClientRequest, send: aiohttp.ClientHa
     """aiohttp would repeat a PUT or DELETE whose connection breaks, which could overwrite a newer value."""
     try:
         return await send(request)
-    except FAILURES as error:
-        raise _failure(error) from error
-
-
-@contextmanager
-def _as_transport_error() -> Iterator[None]:
-    try:
-        yield
     except FAILURES as error:
         raise _failure(error) from error
 

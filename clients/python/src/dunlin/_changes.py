@@ -148,7 +148,8 @@ class ChangeReader:
             options = replace(options, retry_for=options.retry_for + timeout)
         started = max(time.monotonic(), self._due)
         pause = max(0.0, started - time.monotonic())
-        response = yield from deliver(self._request(timeout, wait), self._operations.nodes, options, pause)
+        request = replace(self._request(timeout, wait), is_queued=not self._follows)
+        response = yield from deliver(request, self._operations.nodes, options, pause)
         members = response.json()
         changes = [*map(_change_of, members["changes"])]
         page = ChangePage(changes, members["next"], members["more"], members.get("lag_ms", 0))

@@ -1,5 +1,5 @@
 # Generated from _async_client.py by generate_sync.py. Do not edit.
-# ruff: noqa: I001, UP028
+# ruff: noqa: C416, I001, UP028
 """The synchronous client."""
 
 from __future__ import annotations
@@ -15,13 +15,14 @@ from typing import Any, BinaryIO, Literal, TypeVar, cast, overload
 from ._blocks import check_finished
 from ._changes import Change, ChangePage, ChangeReader, Since
 from ._concurrency import Session, Sessions
-from ._connection import GRACE_SECONDS, POLL_SECONDS, Connection
-from ._delivery import Attempt, ConnectionFailure, Outcome, Steps
-from ._http import PoolSettings, Received, TransportError
-from ._large import Download, Uploads, write_all
+from ._connection import Connection
+from ._delivery import Attempt, ConnectionFailure, Outcome, Steps, Waited
+from ._http import TransportError
+from ._large import Download, Uploads
 from ._listing import Listing, OnSkipped, Where
 from ._lock import Lock
 from ._namespaces import change_namespace, list_namespaces
+from ._queue import Access, Place, access_of
 from ._strong import Reruns, Transaction
 from ._translation import entry_of_item, listed
 from ._update import Update
@@ -50,7 +51,6 @@ from .values import (
     Upload,
     Value,
     Written,
-    from_fields,
     key_bytes,
 )
 
@@ -60,19 +60,20 @@ T = TypeVar("T")
 class Client(Connection):
     """A cluster client with blocking calls. Call `close`, or use it in a `with` block.
 
-    Threads and forked processes can share it. An interrupted write has an unknown outcome, and affects no other call.
+    Threads and forked processes can share it. The calls of one thread on one key take effect in the order in which
+    they start. An interrupted write has an unknown outcome.
     """
 
-    def _open(self, settings: PoolSettings) -> None:
-        self._sessions = Sessions(settings, lambda steps: self._drive(steps, is_limited=False))
+    _open = Sessions
+    _sessions: Sessions
 
     def get(self, key: str | bytes) -> Entry:
         """Returns all values of a key. The entry of an absent key is empty and falsy."""
-        return self._run(self._operations.get(key))
+        return self._run(self._operations.get(key), key, Access.READ)
 
     def head(self, key: str | bytes) -> Head:
         """Returns a key's context and metadata without its value."""
-        return self._run(self._operations.head(key))
+        return self._run(self._operations.head(key), key, Access.READ)
 
     def put(
         self,
@@ -102,18 +103,8 @@ class Client(Connection):
         raises `IdempotencyKeyReused`. Raises `ParameterInvalid` where the cluster cannot ensure that. By default, the
         client generates one for a strong key.
         """
-        fields = {
-            "key": key,
-            "value": value,
-            "content_type": content_type,
-            "metadata": metadata,
-            "ttl": ttl,
-            "context": context,
-            "only_if": only_if,
-            "headers": headers,
-        }
-        put = from_fields(Put, fields)
-        return self._run(Uploads(self._operations.with_idempotency_key(idempotency_key)).put(put))
+        put = Put(key, value, content_type, metadata, ttl, context, only_if, headers)
+        return self._run(Uploads(self._operations.with_idempotency_key(idempotency_key)).put(put), key)
 
     def post(
         self,
@@ -143,7 +134,7 @@ class Client(Connection):
     ) -> Written:
         """Deletes a key if it exists. The options are the same as for `put`."""
         operations = self._operations.with_idempotency_key(idempotency_key)
-        return self._run(operations.delete(Delete(key, context, only_if)))
+        return self._run(operations.delete(Delete(key, context, only_if)), key)
 
     def delete_prefix(self, prefix: str | bytes, *, progress: Callable[[int], object] | None = None) -> int:
         """Deletes all keys with a prefix, and returns the number found. An empty prefix raises `ValueError`.
@@ -176,7 +167,7 @@ class Client(Connection):
         idempotency_key: as for `put`.
         """
         operations = self._operations.with_idempotency_key(idempotency_key)
-        return cast(int, self._run(operations.apply(Increment(key, by, ttl, field))))
+        return cast(int, self._run(operations.apply(Increment(key, by, ttl, field)), key, Access.INCREMENT))
 
     def patch(
         self,
@@ -197,14 +188,14 @@ class Client(Connection):
         only_if, idempotency_key: as for `put`.
         """
         operations = self._operations.with_idempotency_key(idempotency_key)
-        return self._run(operations.patch(Patch(key, patch, ttl, only_if)))
+        return self._run(operations.patch(Patch(key, patch, ttl, only_if)), key)
 
     def touch(
         self, key: str | bytes, ttl: Ttl | Literal["none"], *, idempotency_key: str | None = None
     ) -> Written:
         """Makes a key expire `ttl` from now, and keeps its value and revision. Raises `NotFound` if absent."""
         operations = self._operations.with_idempotency_key(idempotency_key)
-        return cast(Written, self._run(operations.apply(Touch(key, ttl))))
+        return cast(Written, self._run(operations.apply(Touch(key, ttl)), key))
 
     def put_file(
         self,
@@ -220,15 +211,11 @@ class Client(Connection):
     ) -> Written:
         """Like `put`, but reads a value of any size from a binary file, 8 MiB at a time."""
         put = Put(key, b"", content_type, metadata, ttl, context, only_if, headers)
-        return self._run(Uploads(self._operations).put_file(file, put))
+        return self._run(Uploads(self._operations).put_file(file, put), key)
 
     def get_file(self, key: str | bytes, file: BinaryIO, *, sibling: str | None = None) -> int:
         """Writes the pieces of `stream` to a blocking binary file, and returns the size of the value."""
-        size = 0
-        for data in self.stream(key, sibling=sibling):
-            write_all(file, data)
-            size += len(data)
-        return size
+        return self._run(Download(self._operations, key, sibling, 0, None).write_to(file), key, Access.READ)
 
     def stream(
         self, key: str | bytes, *, sibling: str | None = None, start: int = 0, only_if: Seen | None = None
@@ -241,7 +228,7 @@ class Client(Connection):
         only_if: a `Head` that must be unchanged. To resume a download with `start`, pass the same one to both calls.
         """
         download = Download(self._operations, key, sibling, start, only_if)
-        while data := self._run(download.next()):
+        while data := self._run(download.next(), key, Access.READ):
             yield data
 
     def begin_upload(
@@ -254,9 +241,8 @@ class Client(Connection):
         ttl: PutTtl | None = None,
     ) -> Upload:
         """Starts a value that is sent in parts. Another process can continue the upload within 24 idle hours."""
-        return self._run(
-            Uploads(self._operations).begin(Put(key, b"", content_type, metadata, ttl, headers=headers))
-        )
+        put = Put(key, b"", content_type, metadata, ttl, headers=headers)
+        return self._run(Uploads(self._operations).begin(put))
 
     def put_part(self, upload: Upload, number: int, data: bytes) -> None:
         """Stores or replaces part `number` (1 to 10,000). Parts may be sent in any order and concurrently."""
@@ -271,7 +257,7 @@ class Client(Connection):
     ) -> Written:
         """Joins the parts and writes the value. `context` and `only_if` are the same as for `put`."""
         put = Put(upload.key, b"", context=context, only_if=only_if)
-        return self._run(Uploads(self._operations).complete(upload, put))
+        return self._run(Uploads(self._operations).complete(upload, put), upload.key)
 
     def abort_upload(self, upload: Upload) -> None:
         """Discards an upload and its parts."""
@@ -288,11 +274,11 @@ class Client(Connection):
         siblings (none if one has none). To change them, return a `Sibling`. A `str` for a value with a
         `content-encoding` raises `TypeError`.
         """
-        return self._run(Update(self._operations, key).apply(change))
+        return self._run(Update(self._operations, key).apply(change), key)
 
     def resolve(self, key: str | bytes, merge: Merge) -> Entry:
         """Reads a key. If it has several values, first replaces them with the result of `merge`, as `update` does."""
-        return self._run(Update(self._operations, key).resolve(merge))
+        return self._run(Update(self._operations, key).resolve(merge), key)
 
     def batch(self, operations: Iterable[Operation], *, return_exceptions: bool = False) -> Sequence[Result]:
         """Runs many operations in few requests and returns their results in order.
@@ -303,7 +289,8 @@ class Client(Connection):
 
         return_exceptions: runs all operations, and returns the error of each failed one as its result.
         """
-        return self._run(self._operations.batch([*operations], return_exceptions=return_exceptions))
+        items = [*operations]
+        return self._run(self._operations.batch(items, return_exceptions=return_exceptions), *access_of(items))
 
     def txn(
         self,
@@ -321,7 +308,8 @@ class Client(Connection):
         idempotency_key: as for `put`. By default, the client generates one.
         """
         operations = self._operations.with_idempotency_key(idempotency_key)
-        return self._run(operations.txn(compare, [*then], [*otherwise]))
+        compare, then, otherwise = [*compare], [*then], [*otherwise]
+        return self._run(operations.txn(compare, then, otherwise), *access_of([*compare, *then, *otherwise]))
 
     @overload
     def list(
@@ -468,12 +456,7 @@ class Client(Connection):
             raise ValueError("the limit of a page must be at least 1")
         listing = Listing(prefix, start, end, reverse=reverse, limit=limit, value=value, where=where, order_by=order_by)
         listing = replace(listing, cursor=cursor or "", delimiter=delimiter, values=True, on_skipped=on_skipped)
-        items: list[Entry] = []
-        prefixes: list[str] = []
-        for page in self._pages(listing):
-            items.extend(map(entry_of_item, page["items"]))
-            prefixes.extend(folder.key for folder in listing.folders(page))
-        return Page(items, prefixes, listing.cursor, listing.skipped)
+        return listing.joined([page for page in self._pages(listing)])
 
     def watch(
         self, prefix: Prefixes = "", *, values: bool = True, initial: bool = False, after: str | None = None
@@ -489,42 +472,23 @@ class Client(Connection):
         initial: whether to start with a put for each existing key.
         after: the `cursor` of an event, to resume an earlier watch of the same prefixes.
         """
-        self._check_nodes()
         watch = Watch(self._operations.nodes, self._operations.options, prefix, values, initial, after)
         while True:
-            if event := watch.disconnection():
-                yield event
-            time.sleep(watch.attempt.after)
             session = self._sessions.current()
-            if refusal := self._refusal(watch.attempt, session):
-                watch.ended(refusal)
-                continue
-            call, stream = self._call(watch.attempt), None
+            response = self._run(watch.connect())
             try:
-                stream = session.http.open(call, partial(self._is_frozen, watch.attempt.url))
-                body = b""
-                while stream.status != 200 and (piece := stream.read()):
-                    body += piece
-                outcome = self._outcome(watch.attempt, Received(stream.status, stream.headers, body))
-                if isinstance(outcome, ConnectionFailure) or stream.status != 200:
-                    session.http.distrust(call)
-                    watch.ended(outcome)
-                    continue
-                watch.connected()
-                while piece := stream.read():
+                while piece := response.stream.read():
                     for event in watch.receive(piece):
                         yield event
                     # After a fork, the rest of the stream belongs to the parent.
-                    if self._sessions.current() is not session or self._refusal(watch.attempt, session):
-                        watch.reconnect()
+                    if self._sessions.current() is not session or self._refusal(response.url, session):
                         break
-                else:
-                    watch.ended(ConnectionFailure(sent=True))
-            except TransportError as error:
-                watch.ended(ConnectionFailure(error.sent, str(error)))
+            except TransportError:
+                pass
             finally:
-                if stream is not None:
-                    stream.close()
+                response.stream.close()
+            if disconnected := watch.disconnection(response.url):
+                yield disconnected
 
     def changes(
         self,
@@ -571,7 +535,7 @@ class Client(Connection):
         """
         reader = ChangeReader(self._operations, prefix, key, cursor, since, follow, page_size, shard)
         while reader.has_next():
-            yield self._run(reader.next(), is_limited=not follow)
+            yield self._run(reader.next(), None if follow or key is ... else key, Access.READ)
 
     @contextmanager
     def transaction(
@@ -631,32 +595,24 @@ class Client(Connection):
 
         Raises `LockLost` at the end of the block if another client may have held the lock too. A paused process can
         lose a lock without noticing in time, so pass `Lock.revision` to the protected resource as a fencing token.
-        After a fork, only the parent holds the lock.
+        After a fork, only the parent holds the lock. A thread or task that already holds it gets `LockHeld` at once.
 
         ttl: how long the lock outlives this process. A value below 5 seconds is extended to between 3.4 and 5
         seconds, so that the lock survives the failure of a node.
         wait: how long to wait for another holder before raising `LockHeld`. The default is no limit, or `ttl` if the
         key has a lock that never expires. A key with data raises `WrongType`.
         """
-        lock = Lock(self._operations, key, ttl, wait)
+        lock = Lock(self._operations, self._identity, key, ttl, wait)
         session = self._sessions.current()
         try:
             with session.waiting(lock):
-                while True:
-                    with session.waiting_permits.take() as may_wait:
-                        if self._run(lock._acquire(may_wait=may_wait), is_limited=not may_wait):
-                            break
-                    time.sleep(lock._poll_delay())
-        except BaseException:
-            self._drive(lock._give_up(), is_limited=False)
-            raise
-        try:
-            with session.renewing(lock):
+                self._run(lock._acquire(session.at_node))
+            with session.renewing(lock, self._drive):
                 yield lock
         except BaseException as error:
-            self._drive(lock._release(error), is_limited=False)
+            self._drive(lock._end(error))
             raise
-        self._drive(lock._release(None), is_limited=False)
+        self._drive(lock._end(None))
 
     def create_scoped_token(
         self,
@@ -711,9 +667,9 @@ class Client(Connection):
         except BaseException as error:
             level.deactivate()
             try:
-                self._drive(level.validate(error))
+                self._run(level.validate(error))
             finally:
-                self._drive(level.discard(error))
+                self._run(level.discard(error))
             raise
         self._run(level.keep())
 
@@ -721,93 +677,65 @@ class Client(Connection):
         while listing.has_more():
             yield self._run(self._operations.page(listing))
 
-    def _run(self, steps: Steps[T], *, is_limited: bool = True) -> T:
-        if self._identity.is_discovery_due() or self._operations.nodes.has_due_checks():
-            self._check_nodes()
-        return self._drive(steps, is_limited=is_limited)
-
-    def _check_nodes(self) -> None:
+    def _run(self, steps: Steps[T], key: str | bytes | None = None, access: Access = Access.WRITE) -> T:
         session = self._sessions.current()
-        if self._identity.is_discovery_due():
-            self._discover(session)
-        nodes = self._operations.nodes
-        for steps in (*nodes.due_probes(), *nodes.due_measurements()):
-            session.start(steps)
-        while nodes.awaits_measurements():
-            time.sleep(POLL_SECONDS)
+        # Nothing has suspended the call yet, so the queue has the calls in the order in which they have started.
+        place = session.enter(key, access)
+        try:
+            if self._identity.is_discovery_due() or self._operations.nodes.has_due_checks():
+                for pause in self._checks(session):
+                    time.sleep(pause)
+            return self._drive(steps, session, place)
+        finally:
+            if place is not None:
+                place.leave()
 
-    def _discover(self, session: Session) -> None:
-        identity = self._identity
-        started = time.monotonic()
-        deadline = started + identity.discovery_timeout()
-        if not (pending := session.discovery):
-            pending = set()
-            for probe in identity.probes(pending):
-                session.start(probe)
-            # Other requests share the probes only if no exception has kept one from starting.
-            session.discovery = pending
-        while pending and not identity.is_settled() and time.monotonic() < deadline:
-            time.sleep(POLL_SECONDS)
-        session.discovery = set()
-        identity.end_discovery(time.monotonic() - started)
+    def _refusal(self, url: str, session: Session) -> ConnectionFailure | None:
+        for pause in self._identity.discover(session, self._drive):
+            time.sleep(pause)
+        return self._identity.refusal(url)
 
-    def _refusal(self, attempt: Attempt, session: Session) -> ConnectionFailure | None:
-        if not attempt.request.is_checked:
-            return None
-        if self._identity.is_discovery_due():
-            self._discover(session)
-        return self._identity.refusal(attempt.url)
-
-    def _drive(self, steps: Steps[T], *, is_limited: bool = True) -> T:
+    def _drive(self, steps: Steps[T], session: Session | None = None, place: Place | None = None) -> T:
         try:
             attempt = next(steps)
             while True:
-                attempt = steps.send(self._send(attempt, is_limited=is_limited))
+                session = session or self._sessions.current()
+                outcome = self._send(attempt, session, place)
+                attempt = steps.send(outcome)
+                # A fork or `close` ends the session, but a request that has waited in its queue is still sent.
+                if not isinstance(outcome, Waited):
+                    session = None
         except StopIteration as done:
             result: T = done.value
             return result
 
-    def _send(self, attempt: Attempt, *, is_limited: bool) -> Outcome:
+    def _send(self, attempt: Attempt, session: Session, place: Place | None) -> Outcome:
         if attempt.after:
             time.sleep(attempt.after)
-        session = self._sessions.current()
-        if attempt.url not in self._identity.trusted and (refusal := self._refusal(attempt, session)):
-            return refusal
-        if not is_limited or (limit := session.request_limit()) is None:
-            return self._dispatch(attempt, session)
-        queued_at = time.monotonic()
-        with limit:
-            # The time behind other requests does not count while the cluster serves those.
-            waited = time.monotonic() - max(queued_at, self._operations.nodes.responded_at)
-            if waited > attempt.request.timeout + GRACE_SECONDS:
-                return ConnectionFailure(sent=False, reason="the client has reached max_connections")
-            return self._dispatch(attempt, session)
-
-    def _dispatch(self, attempt: Attempt, session: Session) -> Outcome:
-        request, exchange = attempt.request, partial(self._exchange, session)
+        if place and attempt.request.is_queued and (waited := place.wait()) and attempt.is_movable:
+            return waited
+        outcome: Outcome | None = None
         try:
-            # A batch has only one idempotency key, so a write with its own could not be repeated without the others.
-            if request.is_combinable and request.idempotency_key is None:
-                return session.combined(attempt, exchange)
-            return (session.shared(attempt, exchange) if request.is_shared else exchange(attempt))
-        except BaseException:
-            # A probe is interrupted whenever the request that it guards has ended.
-            if request.is_checked:
+            if attempt.url not in self._identity.trusted and attempt.request.is_checked:
+                outcome = self._refusal(attempt.url, session)
+            outcome = outcome or session.send(attempt, partial(self._exchange, session))
+            return outcome
+        finally:
+            status = None if outcome is None else outcome.status
+            # The call that gets the slot must avoid the node. A probe is interrupted whenever its request has ended.
+            if status is None and attempt.request.is_checked:
                 self._operations.nodes.interrupted(attempt.url)
-            raise
+            if place is not None:
+                place.release(status)
 
     def _exchange(self, session: Session, attempt: Attempt) -> Outcome:
         call = self._call(attempt)
         self._operations.nodes.end_batch_turn()
-        is_frozen = partial(self._is_frozen, attempt.url) if self._may_take_long(attempt.request) else None
+        is_frozen = (lambda: self._drive(self._probe(attempt.url))) if self._may_take_long(attempt.request) else None
         try:
-            outcome = self._outcome(attempt, session.http.exchange(call, is_frozen))
+            response = session.http.exchange(call, is_frozen)
         except TransportError as error:
             return ConnectionFailure(error.sent, str(error))
-        if isinstance(outcome, ConnectionFailure):
-            session.http.distrust(call)
+        if (outcome := self._outcome(attempt, response)) is not response:
+            session.http.distrust(call, response)
         return outcome
-
-    def _is_frozen(self, url: str) -> bool:
-        # A request can still be in progress after `close`, which refuses probes.
-        return not self._sessions.is_closed() and self._drive(self._probe(url), is_limited=False)

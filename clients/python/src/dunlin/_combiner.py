@@ -7,8 +7,9 @@ import base64
 import json
 import math
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Any, TypeAlias
 from urllib.parse import unquote
 
@@ -23,15 +24,15 @@ MAX_WAIT_SECONDS = 0.01
 """The longest such wait."""
 
 LATE_SECONDS = 0.2
-"""A batch of reads that is this late has a slow key or large values, so each read is repeated alone."""
+"""A batch of reads that is this late has a slow key, large values or a busy node."""
 
 PAUSE_SECONDS = 10.0
-"""A write cannot be repeated. After a batch that has met a slow key, writes are sent alone for this long."""
+"""How long writes are sent alone after a batch has met a slow key, and no read is repeated at a node that is busy."""
 
 DURATION_STEP_SECONDS = 0.01
 """Each response can double the estimate of the usual duration, and add this much."""
 
-Exchange: TypeAlias = Callable[[Attempt], Awaitable[Outcome]]
+Exchange: TypeAlias = Callable[[Attempt], Coroutine[Any, Any, Outcome]]
 
 Waiter: TypeAlias = "asyncio.Future[Outcome | None]"
 """Receives the outcome of a call, or `None` if the call must be sent alone."""
@@ -50,12 +51,10 @@ class Batch:
     """Calls by their keys, and their request once it has started."""
 
     exchange: Exchange
+    timer: asyncio.Handle
+    """Starts the batch, and then checks whether it is late."""
     groups: dict[bytes | None, Group] = field(default_factory=dict)
     task: asyncio.Task[None] | None = None
-
-    def settle(self, outcome: Outcome | None) -> None:
-        for group in self.groups.values():
-            _settle(group, outcome)
 
     def end_if_abandoned(self) -> None:
         if self.task is not None and all(each.done() for group in self.groups.values() for each in group.waiters):
@@ -68,7 +67,6 @@ class Lane:
 
     name: tuple[str, str, bool]
     next: Batch | None = None
-    flush: asyncio.Handle | None = None
     in_flight: int = 0
 
 
@@ -78,9 +76,11 @@ class Combiner:
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._lanes: dict[tuple[str, str, bool], Lane] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
         self._usual_seconds = 0.0
         self._paused_until = -math.inf
+        self._sample_at = -math.inf
+        self._answered: dict[str, tuple[float, float]] = {}
+        """For each URL, when the reads that it has last answered were sent, and the seconds that each has taken."""
         self._last_caller = 0
 
     async def send(self, attempt: Attempt, exchange: Exchange) -> Outcome:
@@ -88,7 +88,7 @@ class Combiner:
         request = attempt.request
         if request.writes and time.monotonic() < self._paused_until:
             return await exchange(attempt)
-        name = (attempt.url, _split_ttl(request.path)[0], request.writes)
+        name = (attempt.url, _split_ttl(request.path.partition("?")[2])[0], request.writes)
         caller, self._last_caller = self._last_caller, id(asyncio.current_task())
         # A task that makes one call after another does not have to wait for a turn of the loop.
         if self._lanes or caller != self._last_caller:
@@ -102,26 +102,27 @@ class Combiner:
         lane, started = self._lane(name), time.monotonic()
         lane.in_flight += 1
         try:
-            return await exchange(attempt)
+            outcome = await exchange(attempt)
         finally:
             self._ended(lane, started)
+        if isinstance(outcome, Response) and outcome.status < 500 and not request.writes:
+            self._answered[attempt.url] = (started, time.monotonic() - started)
+        return outcome
 
     def _lane(self, name: tuple[str, str, bool]) -> Lane:
         return self._lanes.get(name) or self._lanes.setdefault(name, Lane(name))
 
     def _join(self, lane: Lane, attempt: Attempt, exchange: Exchange) -> tuple[Batch, Waiter]:
         key, waiter = attempt.request.key, self._loop.create_future()
-        # A node would run two writes of one key in sequence.
-        if lane.next is not None and attempt.request.writes and key in lane.next.groups:
-            self._start(lane)
-        if lane.next is None:
-            lane.next = Batch(exchange)
-            if lane.in_flight < MAX_IN_FLIGHT:
-                lane.flush = self._loop.call_soon(self._flush, lane)
-            else:
-                lane.flush = self._loop.call_later(MAX_WAIT_SECONDS, self._flush, lane)
+        if lane.next is None and lane.in_flight < MAX_IN_FLIGHT:
+            lane.next = Batch(exchange, self._loop.call_soon(self._flush, lane))
+        elif lane.next is None:
+            lane.next = Batch(exchange, self._loop.call_later(MAX_WAIT_SECONDS, self._flush, lane))
         batch = lane.next
-        batch.groups.setdefault(key, Group(attempt, [])).waiters.append(waiter)
+        # The key of a write is here only if an earlier write of it was canceled.
+        if attempt.request.writes or key not in batch.groups:
+            batch.groups[key] = Group(attempt, [])
+        batch.groups[key].waiters.append(waiter)
         if len(batch.groups) == BATCH_CONCURRENCY:
             self._flush(lane)
         return batch, waiter
@@ -133,22 +134,21 @@ class Combiner:
 
     def _start(self, lane: Lane) -> None:
         batch, lane.next = lane.next, None
-        if batch is None or lane.flush is None:
+        if batch is None:
             return
-        lane.flush.cancel()
-        if sum(len(group.waiters) for group in batch.groups.values()) == 1:
-            batch.settle(None)
+        batch.timer.cancel()
+        if len(batch.groups) == 1 and len(next(iter(batch.groups.values())).waiters) == 1:
+            _settle(batch.groups.values(), None)
             return
         lane.in_flight += 1
         started = time.monotonic()
         batch.task = self._loop.create_task(self._run(batch, lane.name[1]))
-        self._tasks.add(batch.task)
 
         # Unlike a `finally`, this also runs if the task is canceled before it starts.
         def end(task: asyncio.Task[None]) -> None:
-            self._tasks.discard(task)
-            reason = "the batch was canceled" if task.cancelled() else repr(task.exception())
-            batch.settle(ConnectionFailure(sent=True, reason=reason))
+            if task.cancelled() or task.exception():
+                reason = "the batch was canceled" if task.cancelled() else repr(task.exception())
+                _settle(batch.groups.values(), ConnectionFailure(sent=True, reason=reason))
             self._ended(lane, started)
 
         batch.task.add_done_callback(end)
@@ -166,32 +166,45 @@ class Combiner:
         body = json.dumps({"ops": [_operation_of(group.attempt.request) for group in groups]}).encode()
         request = Request("POST", f"/batch?{query}", first.timeout, body=body, writes=first.writes)
         started, usual = time.monotonic(), 2 * self._usual_seconds
-        timer = None if first.writes else self._loop.call_later(LATE_SECONDS + usual, _separate, batch)
+        if not first.writes:
+            batch.timer = self._loop.call_later(LATE_SECONDS + usual, self._check_late, batch, url)
         try:
             outcome = await batch.exchange(Attempt(url, request, 0.0))
         finally:
-            if timer is not None:
-                timer.cancel()
-        if first.writes and time.monotonic() - started > first.timeout / 2 + usual:
-            self._paused_until = time.monotonic() + PAUSE_SECONDS
+            batch.timer.cancel()
+        if isinstance(outcome, Response) and outcome.status == 200:
+            if not first.writes:
+                self._answered[url] = (started, (time.monotonic() - started) / len(groups))
+            elif time.monotonic() - started > first.timeout / 2 + usual:
+                self._paused_until = time.monotonic() + PAUSE_SECONDS
         for group, own in zip(groups, _outcomes(outcome, len(groups), writes=first.writes), strict=True):
-            _settle(group, own)
+            _settle([group], own)
+
+    def _check_late(self, batch: Batch, url: str, late_at: float = math.inf) -> None:
+        """Repeats the reads of a late batch alone once later reads show that its node could have served them all."""
+        now, (sent_at, seconds) = time.monotonic(), self._answered.get(url, (-math.inf, 0.0))
+        if sent_at >= late_at and now >= late_at + len(batch.groups) * seconds:
+            self._sample_at = now
+            _settle(batch.groups.values(), None)
+        elif now >= self._sample_at:
+            # There may be no other reads that show whether the node is busy. One of these two may be the slow one.
+            self._sample_at = now + PAUSE_SECONDS
+            _settle([*batch.groups.values()][:2], None)
+        batch.timer = self._loop.call_later(LATE_SECONDS, self._check_late, batch, url, min(late_at, now))
+        batch.end_if_abandoned()
 
 
-def _settle(group: Group, outcome: Outcome | None) -> None:
-    for waiter in group.waiters:
-        if not waiter.done():
-            waiter.set_result(outcome)
+def _settle(groups: Iterable[Group], outcome: Outcome | None) -> None:
+    for group in groups:
+        for waiter in group.waiters:
+            if not waiter.done():
+                waiter.set_result(outcome)
 
 
-def _separate(batch: Batch) -> None:
-    batch.settle(None)
-    batch.end_if_abandoned()
-
-
-def _split_ttl(path: str) -> tuple[str, str]:
-    """Returns the query of a request without `ttl`, and that."""
-    before, _, rest = path.partition("?")[2].partition("&ttl=")
+@lru_cache(maxsize=64)
+def _split_ttl(query: str) -> tuple[str, str]:
+    """Returns a query without `ttl`, and that."""
+    before, _, rest = query.partition("&ttl=")
     ttl, separator, after = rest.partition("&")
     return before + separator + after, ttl
 
@@ -205,7 +218,7 @@ def _operation_of(request: Request) -> dict[str, Any]:
         operation["key_b64"] = base64.b64encode(key).decode()
     if request.body is not None:
         operation["value_b64"] = base64.b64encode(request.body).decode()
-        if ttl := _split_ttl(request.path)[1]:
+        if ttl := _split_ttl(request.path.partition("?")[2])[1]:
             operation["ttl"] = unquote(ttl)
     for name, text in request.headers.items():
         if name in STORED_HEADERS:

@@ -10,17 +10,21 @@ import _thread
 import asyncio
 import queue
 import threading
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
+from contextvars import Context
+from functools import partial
 from typing import TYPE_CHECKING, Any
-from weakref import WeakValueDictionary
+from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from ._combiner import Combiner, Exchange
 from ._delivery import Attempt, Outcome, Steps
 from ._http import PoolSettings
 from ._lock import Lock
 from ._process import current_process, is_from_signal_handler, is_main_thread
+from ._queue import Access, AsyncPlace, Place, Turn
 from ._transport import Http
+from .values import key_bytes
 
 if TYPE_CHECKING:
     from ._async_transport import AsyncHttp
@@ -28,56 +32,43 @@ if TYPE_CHECKING:
 MAX_QUEUED_WAITERS = 16
 """How many waiters of one client join the queue of one lock. The others wait in the process, and send no requests."""
 
-MAX_WAITING_REQUESTS = 64
-"""How many waiters of one client wait at a node for any lock, each with a connection. The others poll."""
+SESSION_SECONDS = 86_400.0
+"""How long an event loop keeps its session. After that, the first call that finds it unused opens another one."""
 
+DROP_SECONDS = 0.01
+"""The delay before a dropped session closes. That needs a task, which a loop that is just ending would report."""
 
-class WaitingPermits:
-    """Never blocks, because all permits may belong to waiters for a lock that the caller holds."""
-
-    def __init__(self) -> None:
-        self._free = [True] * MAX_WAITING_REQUESTS
-
-    @contextmanager
-    def take(self) -> Iterator[bool]:
-        """Yields whether the block has a permit."""
-        has_permit = False
-        try:
-            with suppress(IndexError):
-                has_permit = self._free.pop()
-            yield has_permit
-        finally:
-            if has_permit:
-                self._free.append(True)
+AsyncDrive = Callable[[Steps[None]], Coroutine[Any, Any, None]]
 
 
 class Session:
     """The connections, limits and background requests of one process."""
 
-    def __init__(self, settings: PoolSettings, run: Callable[[Steps[None]], None]) -> None:
+    def __init__(self, settings: PoolSettings) -> None:
         self._settings = settings
-        self._run = run
         self._requests = threading.Semaphore(settings.max_requests)
+        self._front = threading.Lock()
         self._waiters: WeakValueDictionary[bytes, threading.Semaphore] = WeakValueDictionary()
-        self.waiting_permits = WaitingPermits()
+        self.at_node: set[Lock] = set()
+        """The locks whose requests may wait at a node."""
         self.discovery: set[str] = set()
         """The URLs that are being asked for their cluster."""
         self.http = Http(settings)
 
-    def combined(self, attempt: Attempt, exchange: Callable[[Attempt], Outcome]) -> Outcome:
-        """Makes an attempt that could share a batch. Threads do not, because the main one must take no lock."""
+    def enter(self, key: str | bytes | None, access: Access) -> Place | None:
+        """Adds a call to the queue, unless the caller is exempt."""
+        return None if is_main_thread() else Place(self._requests, self._front)
+
+    def send(self, attempt: Attempt, exchange: Callable[[Attempt], Outcome]) -> Outcome:
+        """Makes an attempt. Threads share no requests, because the main one must take no lock."""
         return exchange(attempt)
 
-    def shared(self, attempt: Attempt, exchange: Callable[[Attempt], Outcome]) -> Outcome:
-        """Makes an attempt whose outcome could serve all equal ones."""
-        return exchange(attempt)
-
-    def start(self, steps: Steps[None]) -> None:
+    def start(self, drive: Callable[[Steps[None]], None], steps: Steps[None]) -> None:
         """Runs `steps` without waiting for them."""
 
         def run() -> None:
             try:
-                self._run(steps)
+                drive(steps)
             except RuntimeError:
                 if not self._settings.is_closed:
                     raise
@@ -91,32 +82,28 @@ class Session:
             # Python 3.12 starts no threads in `atexit` functions.
             run()
 
-    def request_limit(self) -> threading.Semaphore | None:
-        """Returns the semaphore for `max_connections`, unless the caller is exempt."""
-        return None if is_main_thread() else self._requests
-
     @contextmanager
     def waiting(self, lock: Lock) -> Iterator[None]:
         """Lets `MAX_QUEUED_WAITERS` threads into a block at a time. Raises `LockHeld` when the waiting time ends."""
-        if is_main_thread():
-            yield
-            return
-        semaphore = self._waiters.setdefault(lock._key, threading.Semaphore(MAX_QUEUED_WAITERS))
+        lock._claim(threading.get_ident())
+        new = threading.Semaphore(MAX_QUEUED_WAITERS)
+        semaphore = new if is_main_thread() else self._waiters.setdefault(lock._key, new)
         if not semaphore.acquire(timeout=min(lock._remaining(), threading.TIMEOUT_MAX)):
             raise lock._timeout_error()
         try:
             yield
         finally:
+            self.at_node.discard(lock)
             semaphore.release()
 
     @contextmanager
-    def renewing(self, lock: Lock) -> Iterator[None]:
+    def renewing(self, lock: Lock, drive: Callable[[Steps[None]], None]) -> Iterator[None]:
         """Renews `lock` during a block."""
         # Unlike `Event.set`, `SimpleQueue.put` is atomic and never blocks.
         released: queue.SimpleQueue[None] = queue.SimpleQueue()
 
         def renew() -> None:
-            for pause in lock._start_renewals(self.start):
+            for pause in lock._start_renewals(partial(self.start, drive)):
                 with suppress(queue.Empty):
                     released.get(timeout=pause)
                     return
@@ -131,14 +118,9 @@ class Session:
 class Sessions:
     """Gives each process its own `Session`."""
 
-    def __init__(self, settings: PoolSettings, run: Callable[[Steps[None]], None]) -> None:
+    def __init__(self, settings: PoolSettings) -> None:
         self._settings = settings
-        self._run = run
         self._sessions: dict[object, Session] = {}
-
-    def is_closed(self) -> bool:
-        """Returns whether `close` has been called."""
-        return self._settings.is_closed
 
     def current(self) -> Session:
         """Returns the caller's session. Raises `RuntimeError` after `close`."""
@@ -146,7 +128,7 @@ class Sessions:
         process = current_process()
         if process not in self._sessions:
             self._close_idle()
-            self._sessions.setdefault(process, Session(self._settings, self._run))
+            self._sessions.setdefault(process, Session(self._settings))
         return self._sessions[process]
 
     def close(self) -> None:
@@ -162,50 +144,54 @@ class Sessions:
 class AsyncSession:
     """Like `Session`, for one event loop."""
 
-    def __init__(
-        self, settings: PoolSettings, run: Callable[[Steps[None]], Coroutine[Any, Any, None]], http: AsyncHttp
-    ) -> None:
+    def __init__(self, settings: PoolSettings, http: AsyncHttp, owner: AsyncSessions) -> None:
         self._settings = settings
-        self._run = run
         self._tasks: set[asyncio.Task[None]] = set()
         self._shared: dict[tuple[str, str], asyncio.Task[Outcome]] = {}
         self._requests = asyncio.Semaphore(settings.max_requests)
+        self._turns: dict[bytes, Turn] = {}
+        self._combiner = Combiner()
         self._waiters: WeakValueDictionary[bytes, asyncio.Semaphore] = WeakValueDictionary()
-        self.waiting_permits = WaitingPermits()
-        self._lifetime = self._close_with_loop()
+        self.at_node: set[Lock] = set()
         self.discovery: set[str] = set()
         self.http = http
-        self.combined = Combiner().send
+        # This timer has the only lasting reference to the session. It ends if the loop is closed or dropped, or if the
+        # client is. A reference from the client would keep the loop, to which every connection refers.
+        reference = WeakKeyDictionary({owner: self})
+        self._loop = asyncio.get_running_loop()
+        timer = self._loop.call_later(SESSION_SECONDS, reference.clear, context=Context())
+        self.lifetime = _close_at_end(http, timer)
 
-    async def shared(self, attempt: Attempt, exchange: Exchange) -> Outcome:
-        name = (attempt.url, attempt.request.path)
-        if name not in self._shared:
-            self._shared[name] = asyncio.ensure_future(exchange(attempt))
-            self._shared[name].add_done_callback(lambda _: self._shared.pop(name))
-        return await asyncio.shield(self._shared[name])
+    def __del__(self) -> None:
+        with suppress(RuntimeError):
+            self._loop.call_soon_threadsafe(self._loop.call_later, DROP_SECONDS, [self.lifetime].clear)
 
-    async def open(self) -> None:
-        """Makes the event loop close this session when it shuts down its generators, as `asyncio.run` does."""
-        await anext(self._lifetime)
+    def enter(self, key: str | bytes | None, access: Access) -> AsyncPlace:
+        return AsyncPlace(self._requests, self._turns, None if key is None else key_bytes(key), access)
 
-    async def _close_with_loop(self) -> AsyncGenerator[None, None]:
-        try:
-            yield
-        finally:
-            await self.http.close()
+    def send(self, attempt: Attempt, exchange: Exchange) -> Awaitable[Outcome]:
+        request = attempt.request
+        if request.is_shared:
+            name = (attempt.url, request.path)
+            if name not in self._shared:
+                self._shared[name] = asyncio.create_task(exchange(attempt))
+                self._shared[name].add_done_callback(lambda _: self._shared.pop(name))
+            return asyncio.shield(self._shared[name])
+        # A batch has only one idempotency key, so a write with its own could not be repeated without the others.
+        if request.is_combinable and request.idempotency_key is None:
+            return self._combiner.send(attempt, exchange)
+        return exchange(attempt)
 
-    def start(self, steps: Steps[None]) -> None:
+    def start(self, drive: AsyncDrive, steps: Steps[None]) -> None:
         if self._settings.is_closed:
             return
-        task = asyncio.create_task(self._run(steps))
+        task = asyncio.create_task(drive(steps))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    def request_limit(self) -> asyncio.Semaphore | None:
-        return self._requests
-
     @asynccontextmanager
     async def waiting(self, lock: Lock) -> AsyncIterator[None]:
+        lock._claim(id(asyncio.current_task()))
         semaphore = self._waiters.setdefault(lock._key, asyncio.Semaphore(MAX_QUEUED_WAITERS))
         try:
             # A timeout of 0 would fail even if the semaphore is free.
@@ -215,12 +201,13 @@ class AsyncSession:
         try:
             yield
         finally:
+            self.at_node.discard(lock)
             semaphore.release()
 
     @asynccontextmanager
-    async def renewing(self, lock: Lock) -> AsyncIterator[None]:
+    async def renewing(self, lock: Lock, drive: AsyncDrive) -> AsyncIterator[None]:
         async def renew() -> None:
-            for pause in lock._start_renewals(self.start):
+            for pause in lock._start_renewals(partial(self.start, drive)):
                 await asyncio.sleep(pause)
 
         renewer = asyncio.create_task(renew())
@@ -233,37 +220,39 @@ class AsyncSession:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, *self._shared.values(), return_exceptions=True)
-        await self._lifetime.aclose()
+        await self.lifetime.aclose()
+
+
+async def _close_at_end(http: AsyncHttp, timer: asyncio.Handle) -> AsyncGenerator[None, None]:
+    """An event loop finishes a started generator when that is dropped, and at the end of `asyncio.run`."""
+    try:
+        yield
+    finally:
+        timer.cancel()
+        await http.close()
 
 
 class AsyncSessions:
     """Gives each event loop of each process its own `AsyncSession`."""
 
-    def __init__(self, settings: PoolSettings, run: Callable[[Steps[None]], Coroutine[Any, Any, None]]) -> None:
+    def __init__(self, settings: PoolSettings) -> None:
         self._settings = settings
-        self._run = run
         # aiohttp takes longer to import than all of this package.
         from ._async_transport import AsyncHttp
 
         self._connect = AsyncHttp
-        self._sessions: dict[tuple[object, asyncio.AbstractEventLoop], AsyncSession] = {}
-
-    def is_closed(self) -> bool:
-        return self._settings.is_closed
+        self._sessions: WeakValueDictionary[tuple[object, int], AsyncSession] = WeakValueDictionary()
 
     async def current(self) -> AsyncSession:
         self._settings.check_open()
-        owner = (current_process(), asyncio.get_running_loop())
-        if owner not in self._sessions:
-            for process, loop in self._sessions.copy():
-                if loop.is_closed():
-                    self._sessions.pop((process, loop), None)
-            self._sessions[owner] = AsyncSession(self._settings, self._run, self._connect(self._settings))
-            await self._sessions[owner].open()
-        return self._sessions[owner]
+        name = (current_process(), id(asyncio.get_running_loop()))
+        if (session := self._sessions.get(name)) is None:
+            session = self._sessions[name] = AsyncSession(self._settings, self._connect(self._settings), self)
+            await anext(session.lifetime)
+        return session
 
     async def close(self) -> None:
         """Closes the client in this process. Other event loops close their connections when they end."""
         self._settings.is_closed = True
-        if session := self._sessions.pop((current_process(), asyncio.get_running_loop()), None):
+        if session := self._sessions.pop((current_process(), id(asyncio.get_running_loop())), None):
             await session.close()

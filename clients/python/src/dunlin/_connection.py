@@ -6,15 +6,16 @@ import base64
 import copy
 import re
 import ssl
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from os import PathLike
-from typing import TYPE_CHECKING, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Any, TypedDict, TypeVar
 from urllib.parse import quote, unquote, urlsplit
 
+from ._concurrency import AsyncSession, Session
 from ._delivery import Attempt, ConnectionFailure, Nodes, Options, Outcome, Request, Response, Steps
-from ._http import PIECE_BYTES, Call, PoolSettings, Received, Server, has_length
-from ._identity import Identity
+from ._http import PIECE_BYTES, Call, PoolSettings, Server, has_length
+from ._identity import POLL_SECONDS, Identity
 from ._operations import Operations
 
 if TYPE_CHECKING:
@@ -31,9 +32,6 @@ MIN_BYTES_PER_SECOND = 32 << 10
 
 MIN_IDLE_CONNECTIONS = 8
 """Idle connections that are kept for each URL, unless its share of `max_connections` is larger."""
-
-POLL_SECONDS = 0.002
-"""How often the first requests check whether the nodes have been identified and measured."""
 
 Path = str | PathLike[str]
 C = TypeVar("C", bound="Connection")
@@ -52,6 +50,9 @@ class OptionChanges(TypedDict, total=False):
 
 class Connection:
     """Base class with a client's settings and its logic that performs no I/O."""
+
+    _drive: Callable[..., Any]
+    _open: Callable[[PoolSettings], Any]
 
     def __init__(
         self,
@@ -93,16 +94,13 @@ class Connection:
         self._operations = Operations(Nodes(self._servers), options or Options())
         self._identity = Identity(self._operations.nodes, cluster_id)
         idle = max(MIN_IDLE_CONNECTIONS, max_connections // len(self._operations.nodes.ordered()))
-        self._open(PoolSettings(_tls_context(self._servers.values(), ca, certificate), max_connections, idle))
+        self._settings = PoolSettings(_tls_context(self._servers.values(), ca, certificate), max_connections, idle)
+        self._sessions = self._open(self._settings)
 
     @property
     def cluster_id(self) -> str | None:
         """The id of the cluster, which never changes. Unless configured, it is `None` until a node has shown one."""
         return self._identity.cluster_id
-
-    def _open(self, settings: PoolSettings) -> None:
-        """Prepares the connection pools."""
-        raise NotImplementedError
 
     def with_options(self: C, **changes: Unpack[OptionChanges]) -> C:
         """Returns a client with different `Options` that shares this pool, e.g. `db.with_options(w="all")`."""
@@ -112,6 +110,15 @@ class Connection:
         other = copy.copy(self)
         other._operations = operations
         return other
+
+    def _checks(self, session: Session | AsyncSession) -> Iterator[float]:
+        """Starts the probes and measurements that are due, and yields the seconds for which a call must wait."""
+        yield from self._identity.discover(session, self._drive)
+        nodes = self._operations.nodes
+        for steps in (*nodes.due_probes(), *nodes.due_measurements()):
+            session.start(self._drive, steps)
+        while nodes.awaits_measurements():
+            yield POLL_SECONDS
 
     def _call(self, attempt: Attempt) -> Call:
         request, server = attempt.request, self._servers[attempt.url]
@@ -128,23 +135,26 @@ class Connection:
             headers["content-length"] = str(len(body))
         waiting = request.timeout + GRACE_SECONDS
         read_timeout = waiting + len(body) // MIN_BYTES_PER_SECOND
-        return Call(server, method, server.path + request.path, headers, body, waiting, read_timeout)
+        return Call(server, method, server.path + request.path, headers, body, waiting, read_timeout, request.is_stream)
 
     def _may_take_long(self, request: Request) -> bool:
         """Returns whether the timeout of a request would hide a frozen node for longer than that of a GET."""
-        return request.timeout > self._operations.options.timeout or len(request.body or b"") > PIECE_BYTES
+        has_long_timeout = request.timeout > self._operations.options.timeout
+        return has_long_timeout or request.is_stream or len(request.body or b"") > PIECE_BYTES
 
     def _probe(self, url: str) -> Steps[bool]:
         """Returns whether a node is frozen. Together with the wait before it, this takes as long as a GET."""
-        return self._operations.nodes.is_frozen(url, max(0.0, self._operations.options.timeout - GRACE_SECONDS))
+        # A request can still be in progress after `close`, which refuses probes.
+        timeout = max(0.0, self._operations.options.timeout - GRACE_SECONDS)
+        return not self._settings.is_closed and (yield from self._operations.nodes.is_frozen(url, timeout))
 
-    def _outcome(self, attempt: Attempt, received: Received) -> Outcome:
-        response = Response(received.status, received.headers, received.body, attempt.url)
+    def _outcome(self, attempt: Attempt, response: Response) -> Outcome:
+        response.url = attempt.url
         if not attempt.request.is_checked:
             return response
         outcome = self._identity.check(attempt, response)
-        has_value = received.status in (200, 206) and attempt.request.method != "HEAD"
-        if has_value and outcome is response and not has_length(received.headers) and not attempt.request.is_stream:
+        has_value = response.status in (200, 206) and attempt.request.method != "HEAD"
+        if has_value and outcome is response and not has_length(response.headers) and not attempt.request.is_stream:
             return ConnectionFailure(sent=True, reason="a proxy has removed the length of the response")
         return outcome
 

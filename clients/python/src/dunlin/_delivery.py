@@ -38,6 +38,9 @@ MAX_BACKOFF_SECONDS = 1.0
 MAX_TIMEOUT_SECONDS = 60
 """The longest timeout that the server accepts."""
 
+OUTAGE_SECONDS = 10.0
+"""If all nodes are silent for this long, the calls in the queue whose `retry_for` has passed fail without a request."""
+
 MAX_MISDIRECTED_ROUNDS = 6
 """How often in a row all URLs may lead to wrong servers. A load balancer may choose a right one in the next round."""
 
@@ -130,6 +133,10 @@ class Request:
     is_shared: bool = False
     """Whether concurrent attempts with this path can share a response."""
     is_stream: bool = False
+    is_queued: bool = True
+    """Whether the request counts toward `max_connections`. One that waits for other clients must not."""
+    turn: int | None = None
+    """Selects among nodes of equal rank. A request keeps it, so that each one advances the rotation by one node."""
 
     @property
     def applies_once(self) -> bool:
@@ -154,12 +161,14 @@ class Response:
     status: int
     headers: Mapping[str, str]
     body: bytes
-    url: str | None = None
+    url: str = ""
     """The URL of the node that has responded."""
     is_repeat: bool = False
     """Whether an earlier attempt of this write may have been applied."""
     result: Mapping[str, Any] | None = None
     """The result of the operation, if the request has shared a batch."""
+    stream: Any = None
+    """The connection from which the receiver reads the body of a successful watch, and which it closes."""
 
     @property
     def is_from_node(self) -> bool:
@@ -188,6 +197,16 @@ class ConnectionFailure:
     """The status of a response from another server."""
 
 
+@dataclass(frozen=True)
+class Waited(ConnectionFailure):
+    """An attempt that was not sent, because it had to wait in the client's queue. The next one is sent at once."""
+
+    sent: bool = False
+    queued_at: float = 0.0
+    served_at: float = math.inf
+    """When the cluster has last served one of the calls on its key that the attempt has waited for."""
+
+
 @dataclass(slots=True)
 class Attempt:
     """An instruction to send `request` to `url` after `after` seconds."""
@@ -195,6 +214,8 @@ class Attempt:
     url: str
     request: Request
     after: float
+    is_movable: bool = False
+    """Whether the outcome can be `Waited`, after which the sender chooses the node again."""
 
 
 Outcome: TypeAlias = Response | ConnectionFailure
@@ -232,7 +253,7 @@ class Nodes:
         self._orders: dict[tuple[bool, str | None], tuple[Ranks, list[list[str]]]] = {}
         """Caches `_orders_of`. Each change replaces it, so that a racing thread stores no stale ranks."""
         self.responded_at = -math.inf
-        """When a request has last succeeded."""
+        """When the cluster has last served a request."""
         self.automatic_keys = AutomaticKeys()
         self.strong_keys = StrongKeys()
         self.strong_replicas = (0, -math.inf)
@@ -245,7 +266,12 @@ class Nodes:
         if choice not in cache:
             cache[choice] = _orders_of(self._ranks(*choice))
         ranks, orders = cache[choice]
-        turn = self._batch_turn if request is not None and request.is_combinable else next(self._counter)
+        if request is None:
+            turn = next(self._counter)
+        elif request.is_combinable:
+            turn = self._batch_turn
+        else:
+            turn = request.turn = next(self._counter) if request.turn is None else request.turn
         order = orders[turn % len(orders)]
         # A URL that has never responded keeps its turn, because otherwise its name would remain unknown.
         if not self._placement.is_known or request is None or order[0] not in self._names:
@@ -271,16 +297,15 @@ class Nodes:
         zones = self._proximity.zone_ranks() if is_local else {}
         ranks: Ranks = {}
         for url, distance in self._proximity.distance_ranks().items():
-            has_failed = url in self._probe_at
-            zone = (has_failed and url in self._silent, zones[url]) if is_local else ()
-            ranks[url] = (url != preferred, *zone, has_failed, distance)
+            zone = zones[url] if is_local else 0
+            ranks[url] = (url != preferred, url in self._silent, zone, url in self._probe_at, distance)
         return ranks
 
     def responded(self, url: str, response: Response) -> None:
         """Records that a URL works, and which node it leads to."""
         self._names[url] = response.headers.get("dunlin-node", "")
         self.responded_at = time.monotonic()
-        if url in self._probe_at:
+        if url in self._probe_at or url in self._silent:
             self._recovered(url)
 
     def _recovered(self, url: str) -> None:
@@ -303,6 +328,10 @@ class Nodes:
         if len(self._urls) > 1:
             self._probe_at.setdefault(url, time.monotonic())
             self._orders = {}
+
+    def are_all_silent(self) -> bool:
+        """Returns whether the latest request to each node has got no response."""
+        return len(self._silent) == self.count
 
     def has_due_checks(self) -> bool:
         """Returns whether `due_probes`, `due_measurements` or `awaits_measurements` may have a result."""
@@ -376,23 +405,21 @@ class Nodes:
             return False
         return url not in self._preserves_paths
 
-    def send(self, attempt: Attempt) -> Steps[Outcome]:
-        """Makes an attempt, unless a proxy at its URL would change the key."""
+    def check_paths(self, attempt: Attempt) -> Steps[ConnectionFailure | None]:
+        """Returns a failure unless the URL of `attempt` turns out to preserve paths."""
         url = attempt.url
-        if self.may_change_key(url, attempt.request.key):
-            for path in ("/livez%2F..%2Flivez", "/%2Flivez"):
-                probe = Request("GET", path, attempt.request.timeout, is_checked=False)
-                outcome = yield replace(attempt, request=probe)
-                attempt = replace(attempt, after=0.0)
-                if isinstance(outcome, ConnectionFailure):
-                    return replace(outcome, sent=False)
-                if outcome.status >= 500 or outcome.status == 421:
-                    return ConnectionFailure(False, f"it has responded with the status {outcome.status}")
-                if outcome.status == 200 and outcome.is_from_node:
-                    reason = f"a proxy at {url} would change this key: configure it not to normalize paths"
-                    return ConnectionFailure(False, reason, errors.Misdirected)
-            self._preserves_paths.add(url)
-        return (yield attempt)
+        for path in ("/livez%2F..%2Flivez", "/%2Flivez"):
+            outcome = yield replace(attempt, request=Request("GET", path, attempt.request.timeout, is_checked=False))
+            attempt = Attempt(url, attempt.request, 0.0)
+            if isinstance(outcome, ConnectionFailure):
+                return replace(outcome, sent=False)
+            if outcome.status >= 500 or outcome.status == 421:
+                return ConnectionFailure(False, f"it has responded with the status {outcome.status}")
+            if outcome.status == 200 and outcome.is_from_node:
+                reason = f"a proxy at {url} would change this key: configure it not to normalize paths"
+                return ConnectionFailure(False, reason, errors.Misdirected)
+        self._preserves_paths.add(url)
+        return None
 
     def count_request(self) -> bool:
         """Counts a request that can be routed, and returns whether its sender should call `refresh_placement`."""
@@ -426,27 +453,40 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
     while True:
         retry_after = 0.0
         misdirected_rounds += 1
-        for url in nodes.ordered(request):
-            attempt = Attempt(url, request, after)
+        untried = nodes.ordered(request)
+        while untried:
+            url, outcome = untried[0], None
+            attempt, after = Attempt(url, request, after, is_movable=True), 0.0
             if request.protects_strong_key and not _protect(request, nodes):
-                outcome = yield from _fetch_namespaces_and_send(attempt, nodes)
-            elif nodes.may_change_key(url, request.key):
-                outcome = yield from nodes.send(attempt)
-            else:
+                outcome = yield from _protect_after_fetch(attempt, nodes)
+                attempt.after = 0.0
+            if outcome is None and nodes.may_change_key(url, request.key):
+                outcome = yield from nodes.check_paths(attempt)
+                attempt.after = 0.0
+            if outcome is None:
                 outcome = yield attempt
-            after = 0.0
-            while isinstance(outcome, Response) and outcome.status in (400, 507):
+            if isinstance(outcome, Response) and outcome.status in (400, 507):
                 reduced = yield from _without_option(url, request, outcome, nodes)
                 # During an upgrade, another node may have accepted the idempotency key.
-                if reduced is None or (in_doubt and not _is_repeatable(reduced, options)):
-                    break
-                request = reduced
-                outcome = yield Attempt(url, request, 0.0)
+                if reduced is not None and (not in_doubt or _is_repeatable(reduced, options)):
+                    request = reduced
+                    continue
             if isinstance(outcome, Response) and outcome.status in request.results:
                 nodes.responded(url, outcome)
                 _record_kind(request, outcome, nodes)
                 return replace(outcome, is_repeat=True) if in_doubt and not request.applies_once else outcome
+            if isinstance(outcome, Waited):
+                # The time in the queue counts as retrying only while the calls ahead fail.
+                served_at = max(outcome.queued_at, min(outcome.served_at, nodes.responded_at))
+                last_start += served_at - outcome.queued_at
+                if nodes.are_all_silent() and time.monotonic() >= max(last_start, served_at + OUTAGE_SECONDS):
+                    raise final_error(errors.Unreachable("no node has responded to the earlier calls"), in_doubt)
+                untried = [each for each in nodes.ordered(request) if each in untried]
+                continue
             failure, request.is_combinable = _failure(outcome, url), False
+            is_transient = isinstance(failure, errors.Unavailable | errors.OutcomeUnknown | errors.DiskFull)
+            if isinstance(outcome, Response) and not is_transient:
+                nodes.responded_at = time.monotonic()
             if isinstance(outcome, Response) and _is_outcome_of_all_attempts(failure, request):
                 raise failure
             if not isinstance(failure, errors.Misdirected):
@@ -454,7 +494,6 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
             in_doubt |= request.writes and isinstance(failure, errors.OutcomeUnknown)
             # A healthy node responds with an error if the node of the transaction has failed.
             is_forwarded = isinstance(outcome, Response) and request.is_in_transaction and url != request.preferred
-            is_transient = isinstance(failure, errors.Unavailable | errors.OutcomeUnknown | errors.DiskFull)
             # A final failure counts too. Otherwise the caller's next write of the key would go to the same node.
             if not is_forwarded and is_transient:
                 nodes.failed(url, outcome)
@@ -467,6 +506,7 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
             elif request.fails_fast:
                 raise failure
             retry_after = max(retry_after, _retry_after(outcome))
+            untried = [each for each in nodes.ordered(request) if each in untried[1:]]
         if isinstance(failure, errors.DiskFull) or misdirected_rounds >= MAX_MISDIRECTED_ROUNDS:
             raise final_error(failure, in_doubt)
         # Jitter keeps clients from retrying in lockstep.
@@ -499,9 +539,10 @@ def _protect(request: Request, nodes: Nodes, *, if_unknown: bool | None = None) 
     return True
 
 
-def fetch_namespaces(url: str, nodes: Nodes, timeout: float, after: float = 0.0) -> Steps[Outcome]:
+def fetch_namespaces(url: str, nodes: Nodes, timeout: float, *, before: Attempt | None = None) -> Steps[Outcome]:
     """Asks one node which keys are strong. If a proxy withholds the list, all keys count as eventual."""
-    answer = yield Attempt(url, Request("GET", "/cluster/namespaces", timeout, is_shared=True), after)
+    request = Request("GET", "/cluster/namespaces", timeout, is_shared=True)
+    answer = yield Attempt(url, request, before.after if before else 0.0, is_movable=before is not None)
     if nodes.strong_keys.includes(b"") is None:
         if isinstance(answer, Response) and answer.status == 200:
             nodes.strong_keys.update(answer.json().get("namespaces", []))
@@ -510,15 +551,16 @@ def fetch_namespaces(url: str, nodes: Nodes, timeout: float, after: float = 0.0)
     return answer
 
 
-def _fetch_namespaces_and_send(attempt: Attempt, nodes: Nodes) -> Steps[Outcome]:
-    answer = yield from fetch_namespaces(attempt.url, nodes, attempt.request.timeout, attempt.after)
+def _protect_after_fetch(attempt: Attempt, nodes: Nodes) -> Steps[Outcome | None]:
+    """Returns the outcome of `attempt` if the fetch shows that its node cannot serve it."""
+    answer = yield from fetch_namespaces(attempt.url, nodes, attempt.request.timeout, before=attempt)
     if isinstance(answer, ConnectionFailure) and answer.status is None and answer.kind is None:
-        return replace(answer, sent=False)
+        return replace(answer, sent=False) if answer.sent else answer
     if isinstance(answer, Response) and answer.status == 503:
         return answer
     # The write reports any other failure itself.
     _protect(attempt.request, nodes, if_unknown=True)
-    return (yield from nodes.send(replace(attempt, after=0.0)))
+    return None
 
 
 def _record_kind(request: Request, response: Response, nodes: Nodes) -> None:
@@ -542,15 +584,14 @@ def is_quorum_of_strong_key(problem: Mapping[str, Any]) -> bool:
     return problem.get("parameter") in ("r", "w", "sloppy") and "allowed" not in problem
 
 
-def _without_option(url: str, request: Request, outcome: Outcome, nodes: Nodes) -> Steps[Request | None]:
+def _without_option(url: str, request: Request, outcome: Response, nodes: Nodes) -> Steps[Request | None]:
     """Returns the request to send instead if the node has refused a default quorum or an automatic idempotency key."""
     if request.strong_path is not None and (yield from _refuses_quorum(url, request, outcome)):
         if request.check_strong is not None:
             yield from request.check_strong()
         return replace(request, path=request.strong_path, strong_path=None)
     key = request.idempotency_key
-    problem = outcome.json() if isinstance(outcome, Response) else {}
-    if key is not None and key.is_automatic and problem.get("parameter") == "Idempotency-Key":
+    if key is not None and key.is_automatic and outcome.json().get("parameter") == "Idempotency-Key":
         nodes.automatic_keys.refused(key)
         return replace(request, idempotency_key=None)
     return None

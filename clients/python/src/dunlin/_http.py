@@ -80,29 +80,10 @@ class Call:
     body: bytes
     write_timeout: float
     read_timeout: float
+    is_stream: bool
 
 
-@dataclass(slots=True)
-class Received:
-    """A response. The names of its headers are lowercase."""
-
-    status: int
-    headers: dict[str, str]
-    body: bytes
-
-
-@dataclass(slots=True)
-class Message:
-    """An encoded request."""
-
-    server: Server
-    pieces: Sequence[bytes | memoryview]
-    is_head: bool
-    write_timeout: float
-    read_timeout: float
-
-
-def message_of(call: Call) -> Message:
+def pieces_of(call: Call) -> Sequence[bytes | memoryview]:
     """Encodes a request. A small one is one piece, so that it takes one packet."""
     head, body = f"{call.method} {call.path} HTTP/1.1\r\n", call.body
     for name, text in call.headers.items():
@@ -110,7 +91,7 @@ def message_of(call: Call) -> Message:
     pieces: list[bytes | memoryview] = [f"{head}\r\n".encode() + body[:PIECE_BYTES]]
     for start in range(PIECE_BYTES, len(body), PIECE_BYTES):
         pieces.append(memoryview(body)[start : start + PIECE_BYTES])
-    return Message(call.server, pieces, call.method == "HEAD", call.write_timeout, call.read_timeout)
+    return pieces
 
 
 def has_length(headers: Mapping[str, str]) -> bool:
@@ -133,7 +114,7 @@ class Reply:
         self._head_bytes = 0
         self._parser: httptools.HttpResponseParser | None = None
 
-    def expect(self, message: Message) -> None:
+    def expect(self, method: str) -> None:
         """Prepares for the response to the next request."""
         # After a HEAD, the parser waits for a body.
         if self._parser is None or self._is_head:
@@ -141,7 +122,7 @@ class Reply:
         self.status = self._head_bytes = 0
         self.headers = {}
         self.is_complete = self.keeps_connection = False
-        self._is_head = message.is_head
+        self._is_head = method == "HEAD"
 
     def close(self) -> None:
         """Drops the parser. It refers to this object, and the cycle would leave both to the garbage collector."""

@@ -7,9 +7,14 @@ import math
 import re
 import time
 from collections import Counter
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any
 
 from . import errors
 from ._delivery import PROBE_SECONDS, Attempt, ConnectionFailure, Nodes, Outcome, Request, Response, Steps
+
+if TYPE_CHECKING:
+    from ._concurrency import AsyncSession, Session
 
 DISCOVERY_SECONDS = 5.0
 """How long a request waits for the URLs while none has responded. The probes normally time out earlier."""
@@ -19,6 +24,9 @@ REDISCOVERY_SECONDS = 0.1
 
 REDISCOVERY_RATIO = 20
 """The time between two such waits, as a multiple of the last one. It is at most `PROBE_SECONDS`."""
+
+POLL_SECONDS = 0.002
+"""How often the first requests check whether the nodes have been identified and measured."""
 
 REFUSALS = frozenset({301, 307, 308, 400, 401, 403, 405, 407, 421, 429})
 """Statuses with which a proxy refuses to forward a request. A 404 is none: it can be a missing page for a 502."""
@@ -66,14 +74,25 @@ class Identity:
         """Returns whether the next request must first ask the URLs for their cluster."""
         return not self.trusted and not self.is_settled() and time.monotonic() >= self._discover_at
 
-    def discovery_timeout(self) -> float:
-        """Returns how many seconds a request waits for `probes`."""
-        return REDISCOVERY_SECONDS if self._has_found_node else DISCOVERY_SECONDS
-
-    def probes(self, pending: set[str]) -> list[Steps[None]]:
-        """Returns a probe for each URL. The URL is in `pending` until its probe has ended."""
-        pending.update(self._urls)
-        return [self._probe(url, pending) for url in self._urls]
+    def discover(self, session: Session | AsyncSession, drive: Callable[..., Any]) -> Iterator[float]:
+        """Asks the URLs for their cluster if that is due, and yields the seconds for which a call must wait."""
+        if not self.is_discovery_due():
+            return
+        started = time.monotonic()
+        deadline = started + (REDISCOVERY_SECONDS if self._has_found_node else DISCOVERY_SECONDS)
+        if not (pending := session.discovery):
+            pending = {*self._urls}
+            for url in self._urls:
+                session.start(drive, self._probe(url, pending))
+            # Other requests share the probes only if no exception has kept one from starting.
+            session.discovery = pending
+        while pending and not self.is_settled() and time.monotonic() < deadline:
+            yield POLL_SECONDS
+        session.discovery = set()
+        self._choose_unanimous()
+        self._has_found_node = bool(self._shown)
+        pause = min(REDISCOVERY_RATIO * (time.monotonic() - started), PROBE_SECONDS)
+        self._discover_at = time.monotonic() + (pause if self._has_found_node else REDISCOVERY_SECONDS)
 
     def _probe(self, url: str, pending: set[str]) -> Steps[None]:
         outcome = yield Attempt(url, Request("GET", "/livez", PROBE_SECONDS / 2, is_checked=False), 0.0)
@@ -93,13 +112,6 @@ class Identity:
             self._wrong_paths.discard(url)
             self._record(url, outcome)
         pending.discard(url)
-
-    def end_discovery(self, waited: float) -> None:
-        """Chooses the cluster if the URLs that have responded within `waited` seconds agree."""
-        self._choose_unanimous()
-        self._has_found_node = bool(self._shown)
-        pause = min(REDISCOVERY_RATIO * waited, PROBE_SECONDS) if self._has_found_node else REDISCOVERY_SECONDS
-        self._discover_at = time.monotonic() + pause
 
     def refusal(self, url: str) -> ConnectionFailure | None:
         """Returns the reason why no request may be sent to `url`, if there is one."""

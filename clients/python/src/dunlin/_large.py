@@ -172,6 +172,12 @@ class Download:
         self._offset += len(data)
         return data
 
+    def write_to(self, file: BinaryIO) -> Steps[int]:
+        """Writes the remaining ranges to a file, and returns the size of the value."""
+        while data := (yield from self.next()):
+            _write_all(file, data)
+        return self._offset
+
 
 def _version(response: Response) -> object:
     """Distinguishes values with the same ETag, which does not change when a sibling replaces an expired one."""
@@ -184,7 +190,7 @@ def _total_size(response: Response) -> int:
     return len(response.body) if content_range is None else int(content_range.rpartition("/")[2])
 
 
-def write_all(file: BinaryIO | io.RawIOBase, data: bytes) -> None:
+def _write_all(file: BinaryIO | io.RawIOBase, data: bytes) -> None:
     """Writes all of `data`, even to an unbuffered pipe or socket that accepts less at a time."""
     if not isinstance(file, io.RawIOBase):
         _check_not_awaitable(file.write(data))

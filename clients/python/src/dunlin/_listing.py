@@ -8,8 +8,8 @@ from dataclasses import KW_ONLY, dataclass
 from types import EllipsisType
 from typing import Any, TypeAlias
 
-from ._translation import bytes_field, where_of
-from .values import Folder, check_type, key_bytes, key_text
+from ._translation import bytes_field, entry_of_item, where_of
+from .values import Folder, Page, check_type, key_bytes, key_text
 
 Where: TypeAlias = Iterable[Mapping[str, object]]
 """Conditions on a value, such as `[{"field": "/age", "ge": 18}]`."""
@@ -97,6 +97,11 @@ class Listing:
         """Returns the folders of a page in the order of the listing."""
         names = [*map(key_bytes, page.get("prefixes", ())), *map(base64.b64decode, page.get("prefixes_b64", ()))]
         return [Folder(key_text(name)) for name in sorted(names, reverse=self.reverse)]
+
+    def joined(self, pages: Sequence[Mapping[str, Any]]) -> Page:
+        """Returns the entries and folders of all pages that were read."""
+        items = [entry_of_item(item) for page in pages for item in page["items"]]
+        return Page(items, [folder.key for page in pages for folder in self.folders(page)], self.cursor, self.skipped)
 
     def _fields(self, page_size: int) -> dict[str, Any]:
         fields: dict[str, Any] = {

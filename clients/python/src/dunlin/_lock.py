@@ -15,6 +15,7 @@ from dataclasses import replace
 
 from . import errors
 from ._delivery import Options, Response, Steps
+from ._identity import Identity
 from ._operations import Operations
 from ._process import current_process
 from ._translation import MIN_DURATION_SECONDS, milliseconds, seconds_of
@@ -23,7 +24,10 @@ from .values import Ttl, key_bytes, shown_key
 WAIT_PER_REQUEST_SECONDS = 2.0
 """How long one request waits for the lock. A longer wait would hide a node that hangs."""
 
-POLL_INTERVAL_SECONDS = 0.5
+MAX_WAITING_REQUESTS = 64
+"""How many waiters of one client wait at a node for any lock, each with a connection. The others poll."""
+
+POLL_SECONDS = 0.5
 """The time between the attempts of a waiter that may not wait at a node."""
 
 ATTEMPTS_PER_INTERVAL = 4
@@ -32,11 +36,14 @@ ATTEMPTS_PER_INTERVAL = 4
 MIN_INTERVAL_SECONDS = 0.2
 """The shortest time between two attempts to renew a lock."""
 
+_taken: ContextVar[tuple[Lock, ...]] = ContextVar("dunlin_locks", default=())
+"""The locks of the current context. A thread alone is no caller, because a pool runs the blocks of many in it."""
+
 
 class Lock:
     """A lock on a strong key, which the client renews in the background."""
 
-    def __init__(self, operations: Operations, key: str | bytes, ttl: Ttl, wait: Ttl | None) -> None:
+    def __init__(self, operations: Operations, cluster: Identity, key: str | bytes, ttl: Ttl, wait: Ttl | None) -> None:
         if not MIN_DURATION_SECONDS <= seconds_of(ttl) < math.inf:
             raise ValueError("ttl must be finite and at least 1 ms")
         if wait is not None and not seconds_of(wait) >= 0:
@@ -45,13 +52,14 @@ class Lock:
         # All requests of a lock are safe to repeat. It holds no data of the caller, to which a quorum would apply.
         self._operations = outside.with_options(r=None, w=None, sloppy=None, repeat_writes=True)
         self._key, self._holder = key_bytes(key), uuid.uuid4().hex
+        self._cluster, self._caller = cluster, 0
         self._ttl = milliseconds(ttl)
         self._give_up_at = math.inf if wait is None else time.monotonic() + seconds_of(wait)
         self._refuse_data_at = time.monotonic() + seconds_of(ttl if wait is None else wait)
         self._interval, self._lease = 0.0, 0.0
         self._renewed_at, self._has_ended = -math.inf, False
         self._process = current_process()
-        self._has_asked = False
+        self._has_asked = self._was_taken = False
         self.revision = 0
         """The fencing token. It is higher than that of every earlier holder, and renewals do not change it."""
 
@@ -62,6 +70,14 @@ class Lock:
             return True
         return self._has_ended or time.monotonic() >= self._renewed_at + self._lease
 
+    def _claim(self, caller: int) -> None:
+        """Raises `LockHeld` if `caller` holds the lock. A new task inherits the context, but is another caller."""
+        self._caller = caller
+        own = (other for other in _taken.get() if (other._key, other._caller) == (self._key, caller) and not other.lost)
+        if any(other._cluster.cluster_id == self._cluster.cluster_id for other in own):
+            reason = "is already held by this thread or task, which would wait for itself: locks are not reentrant"
+            raise errors.LockHeld(f"the lock {shown_key(self._key)} {reason}")
+
     def _remaining(self) -> float:
         """Returns the seconds until the waiting time ends."""
         return max(0.0, self._give_up_at - time.monotonic())
@@ -69,31 +85,36 @@ class Lock:
     def _timeout_error(self) -> errors.LockHeld:
         return errors.LockHeld(f"another client holds the lock {shown_key(self._key)}")
 
-    def _poll_delay(self) -> float:
-        return min(self._remaining(), POLL_INTERVAL_SECONDS)
-
-    def _acquire(self, *, may_wait: bool) -> Steps[bool]:
-        """Returns whether it has taken the lock. After a failure, this holder can still have it, or a queue entry."""
-        self._has_asked = True
+    def _acquire(self, at_node: set[Lock]) -> Steps[None]:
+        """Takes the lock. `at_node` has the waiters with a connection. After a failure, `_end` must run."""
+        # A new client has learned its cluster only now, and the caller may hold the lock through another client.
+        self._claim(self._caller)
+        operations = self._operations
         # After a slow response, the next request renews the lease.
         while time.monotonic() + 2 * self._interval >= self._renewed_at + self._lease:
-            sent_at, wait = time.monotonic(), min(self._remaining(), WAIT_PER_REQUEST_SECONDS if may_wait else 0.0)
+            # A waiter must not wait for one of these places, because all may wait for a lock that its caller holds.
+            if may_wait := self in at_node or len(at_node) < MAX_WAITING_REQUESTS:
+                at_node.add(self)
+            sent_at = time.monotonic() + operations.delay
+            wait = min(self._remaining(), WAIT_PER_REQUEST_SECONDS if may_wait else 0.0)
             fields = {"ttl": self._ttl, "wait": f"{math.ceil(1000 * wait)}ms", "keep_place": may_wait}
+            self._has_asked = True
             try:
-                lease = (yield from self._send(self._operations, "acquire", fields, wait)).json()
+                lease = (yield from self._send(operations, "acquire", fields, wait)).json()
             except errors.LockHeld as error:
                 self._has_asked = may_wait
                 if not error.members.get("retryable") and time.monotonic() >= self._refuse_data_at:
                     raise errors.LockHeld(f"cannot lock {shown_key(self._key)}: {error}") from None
                 if not self._remaining():
                     raise self._timeout_error() from None
-                if not may_wait:
-                    return False
+                operations = replace(operations, delay=0.0 if may_wait else min(self._remaining(), POLL_SECONDS))
                 continue
+            operations = self._operations
             self.revision = lease["revision"]
             self._interval, self._lease = lease["renew_after_ms"] / 1000, lease["ttl_ms"] / 1000
             self._renewed_at = sent_at + lease["waited_ms"] / 1000
-        return True
+        self._was_taken = True
+        _taken.set((*(other for other in _taken.get() if not other.lost), self))
 
     def _start_renewals(self, start: Callable[[Steps[None]], None]) -> Iterator[float]:
         """Passes each renewal to `start` when it is due, and yields the seconds to wait, until the lock is lost.
@@ -121,30 +142,19 @@ class Lock:
             else:
                 self._has_ended = True
 
-    def _give_up(self) -> Steps[None]:
-        """Undoes an acquisition that has failed or was interrupted."""
-        if self._has_asked:
-            # If this fails, the lock or the place in its queue expires.
-            with suppress(errors.DunlinError):
-                yield from self._send(self._operations.with_options(retry_for=0.0), "release", {})
-
-    def _release(self, cause: BaseException | None) -> Steps[None]:
-        """Ends the block, which has raised `cause`. `LockLost` never replaces a cancellation or an exit."""
+    def _end(self, cause: BaseException | None) -> Steps[None]:
+        """Ends the block or the acquisition, which has raised `cause`. `LockLost` replaces no cancellation or exit."""
         was_lost = self.lost
         self._has_ended = True
-        if self._process == current_process():
-            was_lost |= yield from self._delete()
-        if was_lost and (cause is None or isinstance(cause, Exception)):
+        operations = self._operations if self._was_taken else self._operations.with_options(retry_for=0.0)
+        if self._has_asked and self._process == current_process():
+            # If this fails, the lock or the place in its queue expires.
+            with suppress(errors.DunlinError):
+                response = yield from self._send(operations, "release", {})
+                # An earlier attempt may have deleted the key.
+                was_lost |= not response.json()["released"] and not response.is_repeat
+        if self._was_taken and was_lost and (cause is None or isinstance(cause, Exception)):
             raise errors.LockLost(f"the lock {shown_key(self._key)} was lost before its block ended")
-
-    def _delete(self) -> Steps[bool]:
-        """Deletes the key. Returns whether this holder is known to have lost it before."""
-        # If this fails, the lock expires.
-        with suppress(errors.DunlinError):
-            response = yield from self._send(self._operations, "release", {})
-            # An earlier attempt may have deleted the key.
-            return not response.json()["released"] and not response.is_repeat
-        return False
 
     def _send(
         self, operations: Operations, action: str, fields: dict[str, object], wait: float = 0.0
@@ -152,4 +162,5 @@ class Lock:
         body = json.dumps({"key_b64": base64.b64encode(self._key).decode(), "holder": self._holder, **fields}).encode()
         # The request may take its usual timeout after the wait.
         rounds = 1 + math.ceil(wait / operations.options.timeout)
-        return operations.send("POST", f"/locks/{action}", body=body, writes=action == "release", rounds=rounds)
+        path, writes, is_queued = f"/locks/{action}", action == "release", not fields.get("keep_place")
+        return operations.send("POST", path, body=body, writes=writes, rounds=rounds, is_queued=is_queued)

@@ -361,22 +361,13 @@ class Operations:
         """Runs an operation that has no route of its own, and raises its error."""
         if self.active_transaction() is None:
             # Unlike a batch, this request fails as a whole, so that it is retried on another node.
-            _, members = yield from self.with_automatic_key(key_bytes(operation.key)).execute(operation)
-            result = result_of(operation, members)
+            response = yield from self.with_automatic_key(key_bytes(operation.key)).send_txn([], [operation], [])
+            result = result_of(operation, response.json()["results"][0])
         else:
             [result] = yield from self.batch([operation])
         if isinstance(result, errors.DunlinError):
             raise result
         return result
-
-    def execute(
-        self, operation: Operation, *, if_revision: int | None = None, otherwise: Operation | None = None
-    ) -> Steps[tuple[bool, dict[str, Any]]]:
-        """Runs a one-shot transaction on one key. Returns whether the revision has matched, and the result's fields."""
-        compare = [] if if_revision is None else [Compare(operation.key, revision=if_revision)]
-        response = yield from self.send_txn(compare, [operation], [] if otherwise is None else [otherwise])
-        outcome = response.json()
-        return outcome["succeeded"], next(iter(outcome["results"]), {})
 
     def txn(
         self, compare: Iterable[Compare], then: Sequence[Operation], otherwise: Sequence[Operation]
@@ -418,7 +409,7 @@ class Operations:
 
     def repeating_only_idempotent(self, operations: Sequence[Operation]) -> Operations:
         """Returns the operations for a request with these writes."""
-        if any(isinstance(operation, Increment | Patch) for operation in operations):
+        if self.options.repeat_writes and any(isinstance(operation, Increment | Patch) for operation in operations):
             return self.with_options(repeat_writes=False)
         return self
 
@@ -473,6 +464,7 @@ class Operations:
         prefix: str | bytes = "",
         key: bytes | None = None,
         combines: bool = False,
+        is_queued: bool = True,
     ) -> Steps[Response]:
         """Sends a request with the options' query parameters, as part of the active transaction if there is one."""
         options = self.options
@@ -486,7 +478,7 @@ class Operations:
         prefix = key_bytes(prefix) if prefix else b""
         request = Request(method, target, options.timeout * rounds, headers or {}, body, results, writes, key, prefix)
         request.preferred, request.fails_fast = self.preferred, self.fails_fast
-        request.idempotency_key = self.idempotency_key
+        request.idempotency_key, request.is_queued = self.idempotency_key, is_queued
         is_protected = writes and has_key_path and self.protects_strong_keys and len(body or b"") <= MAX_VALUE_BYTES
         if self.protects_all_keys and self.idempotency_key is None and (is_protected or (writes and path == "/batch")):
             request.idempotency_key = self.nodes.automatic_keys.generate(key)

@@ -357,31 +357,24 @@ def entry_of_result(key: str | bytes, members: Mapping[str, Any]) -> Entry:
     stored = dict(members.get("headers", ()))
     if stored.get("cache-control") == "no-cache":
         del stored["cache-control"]
-    fields = {
-        "value": _bytes(members, "value"),
-        "content_type": members["content_type"],
-        "metadata": dict(members.get("metadata", ())),
-        "modified": _time(members["modified"][: len("2000-01-01T00:00:00")] + "Z"),
-        "expires_at": _time(members.get("expires_at")),
-        "id": None,
-        "node": None,
-        "headers": stored,
-    }
-    return Entry(key_text(key), context, (from_fields(Sibling, fields),), revision=revision)
+    modified = members["modified"][: len("2000-01-01T00:00:00")] + "Z"
+    own = {"modified": modified, "headers": stored, "metadata": dict(members.get("metadata", ()))}
+    return Entry(key_text(key), context, (sibling_of({**members, **own}),), revision=revision)
 
 
 def sibling_of(members: Mapping[str, Any]) -> Sibling:
     """Parses a value of a JSON response."""
-    return Sibling(
-        value=_bytes(members, "value"),
-        content_type=members["content_type"],
-        metadata=members.get("metadata", {}),
-        modified=_time(members.get("modified")),
-        expires_at=_time(members.get("expires_at")),
-        id=members.get("id"),
-        node=members.get("node"),
-        headers=members.get("headers", {}),
-    )
+    fields = {
+        "value": _bytes(members, "value"),
+        "content_type": members["content_type"],
+        "metadata": members.get("metadata", {}),
+        "modified": _time(members.get("modified")),
+        "expires_at": _time(members.get("expires_at")),
+        "id": members.get("id"),
+        "node": members.get("node"),
+        "headers": members.get("headers", {}),
+    }
+    return from_fields(Sibling, fields)
 
 
 def key_of(members: Mapping[str, Any]) -> str:

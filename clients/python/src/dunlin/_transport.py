@@ -16,6 +16,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TypeVar
 
+from ._delivery import Response
 from ._http import (
     CHECK_SECONDS,
     CONNECT_SECONDS,
@@ -23,13 +24,11 @@ from ._http import (
     IDLE_SECONDS,
     READ_BYTES,
     Call,
-    Message,
     PoolSettings,
-    Received,
     Reply,
     Server,
     TransportError,
-    message_of,
+    pieces_of,
     poller,
 )
 from ._process import is_from_signal_handler
@@ -50,31 +49,26 @@ class Http:
         self._settings = settings
         self._idle: dict[str, list[Stream]] = {}
 
-    def exchange(self, call: Call, is_frozen: IsFrozen | None) -> Received:
-        """Sends a request, and returns its whole response."""
+    def exchange(self, call: Call, is_frozen: IsFrozen | None) -> Response:
+        """Sends a request, and returns its response."""
         origin = call.server.origin
-        stream = self.open(call, is_frozen)
+        stream = self._take(origin)
         try:
-            received = Received(stream.status, stream.headers, stream.read_all())
+            status, headers = stream.send(call, is_frozen)
+            if call.is_stream and status == 200:
+                return Response(status, headers, b"", stream=stream)
+            response = Response(status, headers, stream.read_all())
         except BaseException:
             stream.close()
             raise
         self._idle[origin].append(stream)
         self._trim(origin, 0 if self._settings.is_closed else self._settings.max_idle_per_url)
-        return received
+        return response
 
-    def open(self, call: Call, is_frozen: IsFrozen | None) -> Stream:
-        """Sends a request, and returns its connection once the headers of the response have arrived."""
-        stream = self._take(call.server.origin)
-        try:
-            stream.send(message_of(call), is_frozen)
-        except BaseException:
-            stream.close()
-            raise
-        return stream
-
-    def distrust(self, call: Call) -> None:
-        """Stops reusing the connection of a request, so that a load balancer can choose another server."""
+    def distrust(self, call: Call, response: Response) -> None:
+        """Stops using the connection of a response, so that a load balancer can choose another server."""
+        if response.stream is not None:
+            response.stream.close()
         self._trim(call.server.origin, 0)
 
     def close(self) -> None:
@@ -112,30 +106,28 @@ class Stream:
         self._used_at = -math.inf
         self._is_frozen: IsFrozen | None = None
         self._read_timeout = 0.0
-        self.status = 0
-        self.headers: dict[str, str] = {}
 
     def is_reusable(self) -> bool:
         """Returns whether a connection that has received a complete response can take another request."""
         is_recent = time.monotonic() < self._used_at + IDLE_SECONDS
         return is_recent and self._reply.keeps_connection and not self._is_readable()
 
-    def send(self, message: Message, is_frozen: IsFrozen | None) -> None:
-        """Sends a request, and waits for the headers of its response."""
+    def send(self, call: Call, is_frozen: IsFrozen | None) -> tuple[int, dict[str, str]]:
+        """Sends a request, and returns the status and the headers of its response."""
         connection = None
-        self._is_frozen, self._read_timeout = is_frozen, message.read_timeout
+        self._is_frozen, self._read_timeout = is_frozen, call.read_timeout
         try:
-            connection = self._socket or self._connect(message.server)
-            self._reply.expect(message)
+            connection = self._socket or self._connect(call.server)
+            self._reply.expect(call.method)
             self._used_at = time.monotonic()
-            self._write(connection, message)
+            self._write(connection, call)
         except OSError as error:
             if is_from_signal_handler(error):
                 raise
             raise TransportError(error, sent=connection is not None) from error
         while not self._reply.status:
             self._receive()
-        self.status, self.headers = self._reply.status, self._reply.headers
+        return self._reply.status, self._reply.headers
 
     def read(self) -> bytes:
         """Returns the next part of the body, which is empty at its end."""
@@ -165,10 +157,10 @@ class Stream:
         self._is_readable = poller(self._socket.fileno())
         return self._socket
 
-    def _write(self, connection: socket.socket, message: Message) -> None:
+    def _write(self, connection: socket.socket, call: Call) -> None:
         try:
-            for piece in message.pieces:
-                while (sent := self._wait(connection, connection.send, piece, message.write_timeout)) < len(piece):
+            for piece in pieces_of(call):
+                while (sent := self._wait(connection, connection.send, piece, call.write_timeout)) < len(piece):
                     piece = piece[sent:]
         except (ConnectionError, ssl.SSLError):
             # A server that refuses the request may close the connection early. Its response is still readable.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from dataclasses import replace
 from datetime import datetime
@@ -29,7 +30,7 @@ class Update:
         # A repeated write could succeed on both sides of a partition.
         self._operations = operations.with_options(repeat_writes=False)
         self._key = key
-        self._last_start = time.monotonic() + CONFLICT_RETRY_FACTOR * operations.options.retry_for
+        self._last_start = math.inf
         self._backoff = 0.0
 
     def apply(self, change: Merge) -> Steps[Written]:
@@ -61,6 +62,7 @@ class Update:
     def _write(self, entry: Entry, value: Value) -> Steps[Written | None]:
         """Returns `None` if the key has changed since `entry` was read, and there is time for another attempt."""
         started = time.monotonic()
+        self._last_start = min(self._last_start, started + CONFLICT_RETRY_FACTOR * self._operations.options.retry_for)
         try:
             return (yield from self._put(entry, value))
         except errors.PreconditionFailed:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Literal
 from urllib.parse import quote
 
-from ._delivery import Attempt, Nodes, Options, Outcome, Request, Response, Steps, deliver
+from ._delivery import Nodes, Options, Request, Response, Steps, deliver
 from ._process import RANDOM
 from ._translation import entry_of_item, key_of, listed
 from .values import Entry, Listed, key_bytes
@@ -59,35 +59,24 @@ class Watch:
         query = "&".join(f"prefix={quote(each, safe='')}" for each in prefix_list(prefix))
         self._path = f"/watch?{query}&{flags}"
         self._received = bytearray()
-        self._steps: Steps[Response] = self._deliver(0.0)
-        self._is_connected = False
+        self._pause = 0.0
         self._has_events = False
-        self.attempt: Attempt = next(self._steps)
-        """The next connection to open."""
 
-    def connected(self) -> None:
-        """Records that a stream is open. From now on, the watch retries without a time limit."""
-        self._options, self._is_connected = replace(self._options, retry_for=float("inf")), True
-
-    def disconnection(self) -> Event | None:
-        """Returns the event for the end of a stream, once, unless that stream had no events."""
-        had_events, self._has_events = self._has_events, False
-        return Event("disconnected", self._cursor) if had_events else None
-
-    def ended(self, outcome: Outcome) -> None:
-        """Selects the next attempt after a failure or the end of a stream. Raises the error if none may follow."""
-        if not self._is_connected:
-            self.attempt = self._steps.send(outcome)
-            return
-        self._nodes.failed(self.attempt.url)
-        self.reconnect()
-
-    def reconnect(self) -> None:
-        """Selects an attempt that continues behind the last complete event."""
-        self._is_connected = False
+    def connect(self) -> Steps[Response]:
+        """Opens a stream behind the last complete event. After the first one, it retries without a time limit."""
+        request = Request("GET", self._path, MAX_SILENCE_SECONDS, {"last-event-id": self._cursor}, is_stream=True)
+        request.is_queued = False
+        response = yield from deliver(request, self._nodes, self._options, self._pause)
+        self._options = replace(self._options, retry_for=float("inf"))
+        self._pause = RECONNECT_SECONDS * RANDOM.uniform(0.5, 1.5)
         self._received.clear()
-        self._steps = self._deliver(RECONNECT_SECONDS * RANDOM.uniform(0.5, 1.5))
-        self.attempt = next(self._steps)
+        self._has_events = False
+        return response
+
+    def disconnection(self, url: str) -> Event | None:
+        """Leaves a node. Returns the event for the end of its stream, unless that had no events."""
+        self._nodes.failed(url)
+        return Event("disconnected", self._cursor) if self._has_events else None
 
     def receive(self, chunk: bytes) -> list[Event]:
         """Returns the events that a part of the stream completes."""
@@ -101,10 +90,6 @@ class Watch:
         events = [event for block in blocks if (event := self._parse(block))]
         self._has_events |= bool(events)
         return events
-
-    def _deliver(self, after: float) -> Steps[Response]:
-        request = Request("GET", self._path, MAX_SILENCE_SECONDS, {"last-event-id": self._cursor}, is_stream=True)
-        return deliver(request, self._nodes, self._options, after)
 
     def _parse(self, block: str) -> Event | None:
         # `splitlines` would also split at characters such as U+2028, which JSON does not escape.

@@ -275,6 +275,12 @@ class DunlinCache(BaseCache):
         self._db.delete_prefix(self._prefix)
 
     # The inherited forms of these methods are built from `aget` and `aset`, so they are neither atomic nor batched.
+    # Each call here is one job of Django's thread for blocking code, which runs its jobs in order.
+
+    async def aget_or_set(
+        self, key: Any, default: Any, timeout: float | None = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> Any:
+        return await sync_to_async(self.get_or_set)(key, default, timeout, version)
 
     async def aincr(self, key: Any, delta: int = 1, version: int | None = None) -> int:
         return await sync_to_async(self.incr)(key, delta, version)

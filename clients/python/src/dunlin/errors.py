@@ -189,7 +189,7 @@ class Locked(DunlinError, code="locked"):
 
 
 class LockHeld(DunlinError, code="lock_held"):
-    """Another client held a lock for the whole waiting time."""
+    """Another caller held a lock for the whole waiting time, or the caller itself already holds it."""
 
 
 class LockLost(DunlinError, code="lock_lost"):
