@@ -119,6 +119,9 @@ pub struct NodeReport {
     pub keys: u64,
     /// The size of their live records, in bytes.
     pub record_bytes: u64,
+    /// The disk space of the node's data directory. Nodes before release 0.6.0 do not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directory_bytes: Option<crate::DirectoryBytes>,
     /// The free space on the file system of the data directory, or below the limit of the in-memory mode, in bytes.
     pub free_bytes: u64,
     /// The part of `free_bytes` that puts may use, which excludes the reserve.

@@ -37,6 +37,9 @@ pub struct ClusterStatus {
     /// What the live records on this node are for.
     #[serde(default)]
     pub stored_bytes: StoredBytes,
+    /// The disk space of this node's data directory.
+    #[serde(default)]
+    pub directory_bytes: DirectoryBytes,
     /// The hints stored on this node, per target node.
     pub hints: Vec<HintStatus>,
     /// The partitions that this node is still bootstrapping (complete-replica rule).
@@ -259,6 +262,39 @@ impl StoredBytes {
             ("idempotency_records", self.idempotency_records),
             ("hints", self.hints),
             ("uploads", self.uploads),
+        ]
+    }
+}
+
+/// The disk space of the files in a data directory, in bytes, as `du` counts it. It is measured every few seconds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DirectoryBytes {
+    /// The sum of the other fields.
+    pub total: u64,
+    /// The live records in the log. Their size is an estimate, which `stored_bytes` breaks down.
+    pub live_records: u64,
+    /// The rest of the log: overwritten and deleted records, and the unused ends of finished segments. Compaction frees it.
+    pub reclaimable: u64,
+    /// Space that is allocated for the next writes.
+    pub preallocated: u64,
+    /// Key files, indexes and checkpoints.
+    pub indexes: u64,
+    /// The file that keeps part of `storage.reserve_bytes` from other programs while the disk is nearly full.
+    pub reserve: u64,
+    /// State files, certificates and all other files.
+    pub other: u64,
+}
+
+impl DirectoryBytes {
+    /// Returns the name and the size of each part of the total.
+    pub fn by_kind(self) -> [(&'static str, u64); 6] {
+        [
+            ("live_records", self.live_records),
+            ("reclaimable", self.reclaimable),
+            ("preallocated", self.preallocated),
+            ("indexes", self.indexes),
+            ("reserve", self.reserve),
+            ("other", self.other),
         ]
     }
 }

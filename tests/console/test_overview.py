@@ -49,6 +49,7 @@ def test_node_page_keeps_its_history_through_an_outage_and_a_restart(admin: Cons
     Cluster(cluster.processes, "node2").put("recorded", "value")
     admin.page.get_by_role("link", name="node2").click()
     expect(admin.region("Usage")).to_contain_text(re.compile(r"CPU[\d.]+%Memory[\d.]+ MiBDisk free[1-9]"))
+    expect(admin.region("Data directory")).to_contain_text(re.compile(r"Total[\d.]+ MiB.*Preallocated for writes[1-9]"))
     round_trip = admin.row("Round-trip times", "node1").locator("[data-label='To node2']")
     expect(round_trip).to_have_text(re.compile(r"[1-9][\d.]* m?s"))
     wait_until(lambda: all(any(s["rates"][name] for s in samples(cluster)) for name in ("writes", "sync_latency")))

@@ -134,11 +134,11 @@ fn status_table(status: &ClusterStatus) -> String {
     if let missing @ 1.. = status.missing_votes {
         let _ = writeln!(out, "partitions in which this node does not vote on strong keys: {missing}");
     }
-    let kinds = status.stored_bytes.by_kind().into_iter().filter(|(_, bytes)| *bytes > 0);
-    let kinds =
-        Vec::from_iter(kinds.map(|(kind, bytes)| format!("{} {}", kind.replace('_', " "), bytesize::ByteSize(bytes))));
-    if !kinds.is_empty() {
-        let _ = writeln!(out, "stored on this node: {}", kinds.join(", "));
+    if let Some(kinds) = sizes(&status.stored_bytes.by_kind()) {
+        let _ = writeln!(out, "stored on this node: {kinds}");
+    }
+    if let Some(kinds) = sizes(&status.directory_bytes.by_kind()) {
+        let _ = writeln!(out, "data directory: {} ({kinds})", bytesize::ByteSize(status.directory_bytes.total));
     }
     if let Some(memory) = status.memory {
         let data = bytesize::ByteSize(memory.data_bytes);
@@ -147,6 +147,14 @@ fn status_table(status: &ClusterStatus) -> String {
     }
     status.hints.iter().for_each(|hint| out.push_str(&hint_backlog(hint)));
     out + &outliers(&status.outliers)
+}
+
+/// Lists the kinds that take space, or returns `None` if there are none.
+fn sizes(kinds: &[(&str, u64)]) -> Option<String> {
+    let used = kinds.iter().filter(|(_, bytes)| *bytes > 0);
+    let used =
+        Vec::from_iter(used.map(|(kind, bytes)| format!("{} {}", kind.replace('_', " "), bytesize::ByteSize(*bytes))));
+    (!used.is_empty()).then(|| used.join(", "))
 }
 
 fn last_backup(backup: &api::LastBackup) -> String {

@@ -49,8 +49,8 @@ pub(super) async fn get_readiness(request: ApiRequest) -> Response {
 
 /// Get this node's view of the cluster
 ///
-/// If all grants of the caller have a prefix, `hints`, `transfers`, `bootstrap`, `stored_bytes` and `memory` are empty, because they
-/// depend on the data of other users. So are `setting_differences`, `limited_quorums`,
+/// If all grants of the caller have a prefix, `hints`, `transfers`, `bootstrap`, `stored_bytes`, `directory_bytes` and `memory` are empty,
+/// because they depend on the data of other users. So are `setting_differences`, `limited_quorums`,
 /// `unfinished_restores`, `last_backups`, `certificate_problems` and `outliers`.
 #[utoipa::path(get, path = "/cluster", tag = "status", responses(
     (status = 200, description = "Members, layout version, hints and transfers", body = ClusterStatus),
@@ -62,6 +62,7 @@ pub(super) async fn get_cluster(request: ApiRequest) -> Response {
     if request.caller.authorize(Role::Metrics, b"").is_err() {
         status = ClusterStatus { hints: Vec::new(), transfers: Vec::new(), bootstrap: None, memory: None, ..status };
         status.stored_bytes = Default::default();
+        status.directory_bytes = Default::default();
         status.setting_differences.clear();
         status.limited_quorums.clear();
         status.unfinished_restores.clear();

@@ -3,6 +3,7 @@
 pub mod backup;
 mod compaction_throttle;
 pub(crate) mod compactor;
+pub(crate) mod directory_size;
 pub(crate) mod handle;
 pub(crate) mod indexer;
 pub mod restore;

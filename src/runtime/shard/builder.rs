@@ -12,6 +12,7 @@ use crate::cluster::reports::ReportExchange;
 use crate::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use crate::handle::{ConsistencyMap, CoreHandle, CoreRequest, REQUEST_QUEUE_CAPACITY};
 use crate::maintenance::compactor::{self, NodeLoad};
+use crate::maintenance::directory_size::DirectorySize;
 use crate::maintenance::handle::{MaintenanceHandle, MaintenanceRequest, MaintenanceSenders, StopOnDrop};
 use crate::maintenance::{indexer, scrubber};
 use crate::memory::{MemoryBudget, MemoryMeter};
@@ -121,12 +122,12 @@ impl Drivers {
             memory: memory.clone(),
         };
         let (senders, maintenance) = MaintenanceSenders::new(sharding);
-        let threads =
+        let (threads, directory_size) =
             start_maintenance((settings, parts.directory), &flusher, &senders, &reader, finder, load, &metrics)
                 .map_err(cannot_start)?;
         let space_monitor = SpaceMonitor::new(disk, reserve, Arc::clone(&metrics));
         let status_builder = StatusBuilder::new(&view, &settings.node.name, settings.cluster.consistency);
-        let supervisor = NodeSupervisor::new(status_builder, space_monitor, space_sender, threads);
+        let supervisor = NodeSupervisor::new(status_builder, space_monitor, directory_size, space_sender, threads);
         let status = supervisor.status();
 
         let (loopback, own_messages) = Loopback::new(sharding);
@@ -209,12 +210,14 @@ fn start_maintenance(
     finder: Arc<NodeFinder>,
     load: NodeLoad,
     metrics: &Arc<Metrics>,
-) -> std::io::Result<[StopOnDrop; 3]> {
+) -> std::io::Result<([StopOnDrop; 4], DirectorySize)> {
     let (compactor, stop_compactor) = MaintenanceHandle::new(flusher.clone(), shards.clone());
     compactor::start(compactor, settings.storage.compaction.0, load, Arc::clone(&finder), Arc::clone(metrics))?;
     let (scrubber, stop_scrubber) = MaintenanceHandle::new(flusher.clone(), shards.clone());
     scrubber::start(scrubber, reader.clone(), settings.storage.scrub.0, directory, Arc::clone(metrics))?;
     let (indexer, stop_indexer) = MaintenanceHandle::new(flusher.clone(), shards.clone());
     indexer::start(indexer, finder, settings, Arc::clone(metrics))?;
-    Ok([stop_compactor, stop_scrubber, stop_indexer])
+    let (meter, stop_meter) = MaintenanceHandle::new(flusher.clone(), shards.clone());
+    let directory_size = DirectorySize::start(meter, settings.node.data_dir.clone())?;
+    Ok(([stop_compactor, stop_scrubber, stop_indexer, stop_meter], directory_size))
 }

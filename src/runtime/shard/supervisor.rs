@@ -3,6 +3,7 @@
 use super::context::ShardContext;
 use super::status::StatusBuilder;
 use crate::cluster::snapshot::ClusterSnapshot;
+use crate::maintenance::directory_size::DirectorySize;
 use crate::maintenance::handle::StopOnDrop;
 use crate::memory::MemoryMeter;
 use crate::storage::space_monitor::SpaceMonitor;
@@ -19,27 +20,30 @@ pub(super) struct NodeSupervisor {
     status_builder: StatusBuilder,
     status: watch::Sender<Arc<ClusterStatus>>,
     space_monitor: SpaceMonitor,
+    directory_size: DirectorySize,
     space: watch::Sender<DiskSpace>,
     /// The actor of the most recent rotation request.
     requested_actor: Option<Actor>,
     /// Whether that rotation failed because the disk was full.
     rotation_failed: bool,
-    #[expect(dead_code, reason = "dropping these stops the compactor and the scrubber")]
-    maintenance: [StopOnDrop; 3],
+    #[expect(dead_code, reason = "dropping these stops the maintenance threads")]
+    maintenance: [StopOnDrop; 4],
 }
 
 impl NodeSupervisor {
     pub(super) fn new(
         status_builder: StatusBuilder,
         space_monitor: SpaceMonitor,
+        directory_size: DirectorySize,
         space: watch::Sender<DiskSpace>,
-        maintenance: [StopOnDrop; 3],
+        maintenance: [StopOnDrop; 4],
     ) -> Self {
         let status = watch::Sender::default();
         Self {
             status_builder,
             status,
             space_monitor,
+            directory_size,
             space,
             requested_actor: None,
             rotation_failed: false,
@@ -56,7 +60,8 @@ impl NodeSupervisor {
     pub(super) fn publish_status(&mut self, context: &ShardContext, view: &View) {
         if let Some((node, partitions)) = context.statuses.merged() {
             let status = self.status_builder.status(view, &node, partitions);
-            let memory = context.memory.as_ref();
+            let memory = context.memory.as_ref().map(MemoryMeter::status);
+            let directory_bytes = self.directory_size.with_live_records(status.stored_bytes);
             match (self.status.borrow().disk_stalled, status.disk_stalled) {
                 (false, true) => {
                     tracing::warn!("the disk is stalled: a write, fsync or read hangs; other nodes take over")
@@ -64,7 +69,7 @@ impl NodeSupervisor {
                 (true, false) => tracing::info!("the disk works again"),
                 _ => {}
             }
-            self.status.send_replace(Arc::new(ClusterStatus { memory: memory.map(MemoryMeter::status), ..status }));
+            self.status.send_replace(Arc::new(ClusterStatus { memory, directory_bytes, ..status }));
         }
     }
 

@@ -105,6 +105,11 @@ impl<D: Disk> Log<D> {
         self.writer.written_bytes()
     }
 
+    /// Returns the space that is left in the active segment.
+    pub fn unwritten_bytes(&self) -> u64 {
+        self.writer.unwritten_bytes()
+    }
+
     /// Syncs and seals all segments and records a clean shutdown in the manifest. If the disk is full or a job is
     /// still in flight, some segments stay unsealed and the next recovery scans them.
     pub fn close(mut self) -> Result<(), DiskError> {

@@ -77,6 +77,10 @@ impl<D: Disk> Writer<D> {
         self.written_bytes
     }
 
+    pub(super) fn unwritten_bytes(&self) -> u64 {
+        self.active.as_ref().map_or(0, |active| active.bytes - active.tail.end).into()
+    }
+
     /// Returns the number of the active segment, or 0 if there is none.
     pub(crate) fn active_segment(&self) -> u32 {
         self.active.as_ref().map_or(0, |active| active.tail.segment)

@@ -2,6 +2,7 @@
 
 mod address_change;
 mod descriptors;
+mod directory_size;
 mod hangup;
 mod ipv6;
 mod optimization;

@@ -147,6 +147,7 @@ impl StatusBuilder {
             partitions_bootstrapping: node.bootstrapping.iter().map(|partition| partition.0).collect(),
             missing_votes: node.missing_votes,
             memory: None,
+            directory_bytes: Default::default(),
             unavailable: unavailable(view, node),
             full_nodes: view.full.iter().map(|node| name_of(&self.members, *node)).collect(),
             slow_nodes: view.slow.iter().map(|node| name_of(&self.members, *node)).collect(),

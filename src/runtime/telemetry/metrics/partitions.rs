@@ -14,6 +14,7 @@ pub(super) struct PartitionMetrics {
     internal_objects: Gauge,
     record_bytes: Gauge,
     stored_bytes: Labeled<Gauge>,
+    directory_bytes: Labeled<Gauge>,
     residual_contexts: Gauge,
     clock_gaps: Gauge,
     missing_votes: Gauge,
@@ -30,6 +31,7 @@ impl PartitionMetrics {
         registry.register("keys", "Keys in the partitions for which this node is a primary", self.keys.clone());
         registry.register("record_bytes", "Size of the live records in those partitions", self.record_bytes.clone());
         registry.register("stored_bytes", "Size of those records and of the hints, by kind", self.stored_bytes.clone());
+        registry.register("directory_bytes", "Disk space of the data directory, by kind", self.directory_bytes.clone());
         let internal = "Chunks of large values and records of uploads in those partitions";
         registry.register("internal_objects", internal, self.internal_objects.clone());
         let residual_contexts = "Keys whose causal context includes writes that the partition clock does not";
@@ -60,6 +62,9 @@ impl PartitionMetrics {
         self.record_bytes.set(sum(|partition| partition.bytes));
         for (kind, bytes) in status.stored_bytes.by_kind() {
             self.stored_bytes.get_or_create(&[("kind", kind)]).set(gauge(bytes));
+        }
+        for (kind, bytes) in status.directory_bytes.by_kind() {
+            self.directory_bytes.get_or_create(&[("kind", kind)]).set(gauge(bytes));
         }
         self.residual_contexts.set(sum(|partition| partition.residual_contexts as u64));
         self.clock_gaps.set(sum(|partition| partition.gaps as u64));

@@ -37,6 +37,7 @@ pub(crate) fn node_report(
         reasons: status.reasons.clone(),
         keys: status.local_partitions.iter().map(|partition| partition.keys as u64).sum(),
         record_bytes: resources.record_bytes,
+        directory_bytes: Some(status.directory_bytes),
         free_bytes,
         writable_bytes: free_bytes.saturating_sub(reserve_bytes),
         hints: hints.collect(),

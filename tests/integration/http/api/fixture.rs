@@ -98,6 +98,7 @@ pub(crate) fn status() -> ClusterStatus {
     ClusterStatus {
         cluster_version: 3,
         stored_bytes: Default::default(),
+        directory_bytes: Default::default(),
         unavailable: Vec::new(),
         outliers: Default::default(),
         layout_nodes: 1,

@@ -27,6 +27,7 @@ export function NodePage({ monitor, parameters: { id } }) {
       ${isAbsent(node) && html`<${Outage} node=${node} since=${events.data?.down_since[id]} />`}
       ${isUp(node) && hasReports && notesOn(node).map((note) => html`<${Notice} tone="warning">${note}<//>`)}
       ${node.report && html`<${Usage} node=${node} isInMemory=${Boolean(cluster.memory)} />`}
+      ${node.report?.directory_bytes && html`<${Directory} bytes=${node.report.directory_bytes} />`}
       <${Details} node=${node} hasReports=${hasReports} />
       ${hasReports
         ? html`
@@ -57,6 +58,19 @@ function Usage({ node: { report, rates }, isInMemory }) {
     Uptime: roughly(report.uptime_ms),
   };
   return html`<section class="card" aria-label="Usage"><${Facts} kind="totals" items=${items} /></section>`;
+}
+
+function Directory({ bytes }) {
+  const items = {
+    Total: size(bytes.total),
+    'Live records': size(bytes.live_records),
+    'Reclaimable by compaction': size(bytes.reclaimable),
+    'Preallocated for writes': size(bytes.preallocated),
+    Indexes: size(bytes.indexes),
+    'Reserve for a full disk': size(bytes.reserve),
+    'Other files': size(bytes.other),
+  };
+  return html`<${Card} title="Data directory"><div class="card-body"><${Facts} items=${items} /></div><//>`;
 }
 
 function Details({ node, hasReports }) {

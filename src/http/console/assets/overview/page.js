@@ -111,6 +111,7 @@ function Nodes({ cluster, nodes, hasReports, downSince = {} }) {
     'Requests/s': ({ rates, history }) => rates && compact(history.at(-1).total),
     Keys: ({ report }) => report && number(report.keys),
     Data: ({ report }) => report && size(report.record_bytes),
+    'On disk': ({ report }) => report?.directory_bytes && size(report.directory_bytes.total),
     [cluster.memory ? 'Memory free' : 'Disk free']: ({ report }) => report && size(report.free_bytes),
     'Clock skew': (node) => (isUp(node) && node.clock_skew_ms !== null ? milliseconds(node.clock_skew_ms) : null),
     'Hints waiting': ({ hints }) => (hints ? html`<${Badge} tone="warning">${number(hints)}<//>` : 0),
