@@ -25,7 +25,7 @@ FROM ${RUNTIME_IMAGE}
 RUN install --directory --owner 65532 --group 65532 /data
 COPY --from=binary /dunlin /usr/local/bin/dunlin
 USER 65532:65532
-# A mounted configuration file overrides these. A container without its volume must not create another cluster.
+# A mounted configuration file overrides these. A container can have a terminal that nobody watches, so it asks nothing.
 ENV DUNLIN_DEFAULT_NODE_DATA_DIR=/data \
     DUNLIN_DEFAULT_NODE_HTTP_ADDRESS=[::]:8101 \
     DUNLIN_DEFAULT_NODE_PEER_ADDRESS=0.0.0.0:7400 \

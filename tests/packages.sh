@@ -44,6 +44,7 @@ check_key() { [ "$(dunlin get greeting)" = hello ] || fail "the key is missing $
 # Runs a node from the binary below the prefix $1.
 check_node() {
     local PATH=$1/bin:$PATH
+    [ -e dunlin-data ] || dunlin serve --init
     start_process "$1/bin/dunlin" serve
     dunlin put greeting hello
     check_key "after a write"

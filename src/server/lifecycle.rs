@@ -1,10 +1,10 @@
 //! Starts all components of a node, runs them, and shuts them down in order.
 
+use super::control::former_peers::FormerPeerWait;
 use super::control::settings_check::secret_conflict;
 use super::control::task::{ControlContext, LEAVE_GRACE};
 use super::control::thread::{ControlThread, entropy};
 use crate::drain::{drain_on_request, finish_peer_requests};
-use crate::join::probation::{check_probation, failed_probation};
 use crate::service_manager::report_readiness;
 use crate::shard_threads::{ShardThreads, Started};
 use dunlin_core::control::{LayoutReplicator, LayoutTimings, StoreCheck, View};
@@ -51,14 +51,13 @@ use dunlin_service::auth::{
 use dunlin_service::join::JoinServer;
 use dunlin_service::kv::{KeyValueService, ServiceConfig};
 use dunlin_service::policies::{AccessAdmin, follow_majority};
-use dunlin_store::{OpenOutcome, Opened, RotationReason};
+use dunlin_store::Opened;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 use tokio::net::TcpListener;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 /// Runs a node until it is asked to stop or a fatal error occurs.
 ///
@@ -91,6 +90,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     let http_tls = HttpTls::from_settings(&settings.tls)?;
     let clock = ClusterClock::new(clock);
     let lifecycle = watch::Sender::new(Lifecycle::Running);
+    let (former_peers, may_serve) = FormerPeerWait::begin(&identity, &authenticator);
     let context = ControlContext {
         clock: clock.clone(),
         links: transport.connected(),
@@ -101,13 +101,13 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
         transport: Arc::clone(&transport),
         authenticator: Arc::clone(&authenticator),
         metrics: Arc::clone(&metrics),
+        former_peers,
     };
     let (admission, secrets) = start_admission(&settings, &tls, &control, &context)?;
     let issuer = start_issuer(&settings, &identity, &admission, &transport)?;
     let (thread, detector) =
         ControlThread::start(&settings, &identity, me, &tls, (layouts, runs), sharding.shards(), context)?;
-    let refused =
-        refusal(&settings.node.data_dir, tls.admission().clone(), Arc::clone(&admission), transport.connected());
+    let refused = refusal(tls.admission().clone(), Arc::clone(&admission), transport.connected());
     let endpoints = (Arc::clone(&transport), detector, Arc::clone(&admission));
     tokio::spawn(renew_certificates(certificates, settings.clone(), tls, endpoints, Arc::clone(&metrics)));
 
@@ -135,7 +135,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     state.tls = http_tls;
     state.admin =
         Some(AdminServices::new(&settings, &identity.directory, &drivers, access, admission, history, issuer));
-    log_serving(&settings, identity.node, http_address);
+    let http = listener_after(may_serve, http, http_address, settings, identity.node);
     serve_unless_refused(shutdown, refused, drivers, http, Arc::new(state), lifecycle, thread).await
 }
 
@@ -148,7 +148,6 @@ fn open_data_directory(settings: &Settings) -> Result<Arc<NodeDisk>, ServeError>
     OpenFiles::prepare_node(settings);
     let disk = open_disk(settings)?;
     unknown_files::report(&disk);
-    check_probation(&settings.node.data_dir)?;
     Ok(disk)
 }
 
@@ -199,7 +198,7 @@ fn start_admission(
     Ok((service, secrets))
 }
 
-/// Opens the store. A backup may be from before the cluster had other nodes, so clients wait even if this one seems alone.
+/// Opens the store.
 fn recover(
     settings: &Settings,
     disk: &Arc<NodeDisk>,
@@ -210,29 +209,32 @@ fn recover(
         authenticator: Arc::clone(authenticator),
         settings: settings.storage.compression.clone(),
     };
-    let store = open_store(settings, Arc::clone(disk), Arc::new(compression), identity)?;
-    if store.recovered.outcome == (OpenOutcome::NewActor { reason: RotationReason::Restored }) {
-        authenticator.mark_unsynchronized();
-    }
-    Ok(store)
+    open_store(settings, Arc::clone(disk), Arc::new(compression), identity)
 }
 
-fn log_serving(settings: &Settings, node: NodeId, http: SocketAddr) {
+/// Returns the listener once the node may serve. Until then, connections wait in its backlog.
+async fn listener_after(
+    may_serve: impl Future<Output = ()>,
+    listener: TcpListener,
+    http: SocketAddr,
+    settings: Settings,
+    node: NodeId,
+) -> TcpListener {
+    may_serve.await;
     let scheme = if settings.tls.http_certificate.is_some() { "https" } else { "http" };
     let console = format!("{scheme}://{}/ui/", settings.advertised_http_address(http));
     tracing::info!(%node, name = settings.node.name, %http, %console, "serving");
+    listener
 }
 
-/// Completes if this node is revoked, has started with another secret than its peers, or has created its cluster by mistake.
+/// Completes if this node is revoked, or has started with another secret than its peers.
 async fn refusal(
-    directory: &Path,
     admission: PeerAdmission,
     service: Arc<AdmissionService>,
     links: watch::Receiver<BTreeMap<NodeId, u64>>,
 ) -> ServeError {
     tokio::select! {
         error = secret_conflict(service.cluster.clone(), Arc::clone(&service.authenticator)) => error,
-        error = failed_probation(directory, admission.clone(), links.clone()) => error,
         error = revocation(admission, service, links) => error,
     }
 }
@@ -243,7 +245,7 @@ async fn serve_unless_refused(
     shutdown: mpsc::Receiver<()>,
     refused: impl Future<Output = ServeError>,
     drivers: Drivers,
-    http: TcpListener,
+    http: impl Future<Output = TcpListener> + Send + 'static,
     state: Arc<HttpState>,
     lifecycle: watch::Sender<Lifecycle>,
     control: ControlThread,
@@ -308,7 +310,7 @@ async fn secure_remote_access(
 async fn serve_until(
     shutdown: impl Future<Output = ()>,
     drivers: Drivers,
-    http: TcpListener,
+    http: impl Future<Output = TcpListener> + Send + 'static,
     state: Arc<HttpState>,
     lifecycle: watch::Sender<Lifecycle>,
     control: ControlThread,
@@ -317,11 +319,15 @@ async fn serve_until(
     let peer_requests: Vec<_> = others.iter().chain([&first]).map(|driver| driver.peer_requests()).collect();
     let shutdown_timeout = state.limits.shutdown_timeout;
     let Started { threads, senders, serving, mut failures } = ShardThreads::start(others, &state)?;
-    let (stop, stopping) = tokio::sync::oneshot::channel::<()>();
+    let (stop, stopping) = oneshot::channel::<()>();
     // Dropping the sender is the stop signal.
-    let stopping = Box::pin(async { drop(stopping.await) });
+    let mut stopping = Box::pin(async { drop(stopping.await) });
     let mut served = tokio::spawn(async move {
-        dunlin_http::serve(http, state, senders, stopping).await;
+        tokio::select! {
+            biased;
+            () = &mut stopping => drop(senders),
+            http = http => dunlin_http::serve(http, state, senders, stopping).await,
+        }
         drop(serving);
     });
     let leaving = lifecycle.clone();

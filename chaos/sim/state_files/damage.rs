@@ -96,7 +96,8 @@ fn check_fault(disk: &SimDisk, spec: &'static FileSpec, fault: &Fault, values: &
     let mut remaining = values.clone();
     match (spec.loss, fault) {
         (Loss::Reset | Loss::FatalUntilDeleted, Fault::Revert(_)) => remaining.insert(spec.name, value(spec, 1)),
-        (Loss::Reset, _) | (Loss::FatalUntilDeleted | Loss::KeepAsMarker, Fault::Delete) => remaining.remove(spec.name),
+        (Loss::Reset, _) | (Loss::FatalUntilDeleted, Fault::Delete) => remaining.remove(spec.name),
+        (_, Fault::Delete) if spec.kind == Kind::Removable => remaining.remove(spec.name),
         _ => {
             directory.repair()?;
             return match file(spec).load(&open(directory.disk().snapshot())?) {

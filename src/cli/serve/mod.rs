@@ -7,7 +7,6 @@ pub(crate) mod migrate;
 mod overrides;
 mod pid_file;
 mod setup;
-mod vacancy;
 
 use crate::process::block_on::block_on;
 use crate::process::exit::usage;
@@ -28,8 +27,9 @@ use std::path::{Path, PathBuf};
 
 /// Run a node
 ///
-/// Without arguments, the first start creates a one-node cluster in ./dunlin-data and serves http://127.0.0.1:8101.
-/// Later starts continue with its data. To add nodes, see `dunlin cluster invite --help`.
+/// Without arguments, the node keeps its data in ./dunlin-data and serves http://127.0.0.1:8101. If that directory is
+/// empty, it asks whether to create a one-node cluster. Without a terminal it exits instead, so run it once with --init.
+/// To add nodes, see `dunlin cluster invite --help`.
 ///
 /// Every setting in the configuration file is also available as a flag (--section-key) and as an environment variable
 /// (DUNLIN_SECTION_KEY). Flags override variables, and variables override the file. A node that created or joined
@@ -49,8 +49,7 @@ pub(super) struct Serve {
     /// unless they are set. Repeat the same command to restart the node, even after the ticket has expired
     #[arg(long, value_name = "TICKET", env = "DUNLIN_JOIN", hide_env_values = true)]
     join: Option<String>,
-    /// Only create a one-node cluster in the empty data directory, and exit. A service with --cluster-auto-create=false
-    /// needs this once
+    /// Only create a one-node cluster in the empty data directory, and exit. A script or a service needs this once
     #[arg(long, conflicts_with = "join")]
     init: bool,
     /// Keep keys and values in memory only, like --storage-durability memory. All nodes of a cluster must use the same
@@ -79,7 +78,7 @@ impl Serve {
             // Testing the HTTP address needs a runtime.
             return block_on(async { setup.init() })?;
         }
-        setup.check_auto_create(&settings)?;
+        setup.confirm_creation(&settings)?;
         logging::start(&settings.log).map_err(|error| anyhow!("cannot start the log output: {error}"))?;
         // `dev` and `bench` warn once for all the nodes that they start.
         if !self.exit_with_parent

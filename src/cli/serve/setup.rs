@@ -1,14 +1,14 @@
 //! Decides whether a starting node creates a cluster, joins one, or is already a member, and completes its settings.
 
 use super::addresses::{PortClaim, detect_advertised, listener_for, local_ip_toward};
-use super::vacancy::check_vacant;
 use crate::process::exit::usage;
+use crate::process::terminal::ask;
 use anyhow::{Result, anyhow};
 use dunlin_host::data_dir::identity::check_cluster_version;
 use dunlin_host::process::listener::listen;
 use dunlin_host::settings::{Settings, SettingsError, Sources};
 use dunlin_server::join::{
-    Candidate, DEFAULT_DIRECTORY, DirectoryLock, Founder, Prepared, UnsavedSettings, begin_probation,
+    Candidate, DEFAULT_DIRECTORY, DirectoryLock, Founder, Prepared, UnsavedSettings, check_no_joined_nodes,
     load_joined_settings, prepare, save_peer_address,
 };
 use std::net::UdpSocket;
@@ -33,7 +33,7 @@ enum Step {
 }
 
 impl Setup {
-    /// Chooses, locks and inspects the data directory.
+    /// Chooses and inspects the data directory, and locks it unless the node has yet to create a cluster.
     pub(super) fn new(mut sources: Sources, ticket: Option<&str>) -> Result<Setup> {
         let has_directory = has_directory(&sources);
         if !has_directory {
@@ -56,12 +56,16 @@ impl Setup {
             // A refused directory must not even get a lock file.
             check_cluster_version(&given)?;
         }
-        let lock = match (has_directory, ticket) {
-            (true, _) => DirectoryLock::acquire(&given.node.data_dir)?,
-            (false, None) => DirectoryLock::default_without_ticket()?,
-            (false, Some(ticket)) => DirectoryLock::default_with_ticket(&given, ticket)?,
+        let lock = match ticket {
+            Some(ticket) if !has_directory => Some(DirectoryLock::default_with_ticket(&given, ticket)?),
+            // Nothing is written before the creation is confirmed, because the directory may be an empty mount point.
+            None if saved_settings(&given.node.data_dir)?.is_none() => None,
+            _ => Some(DirectoryLock::acquire(&given.node.data_dir)?),
         };
-        let directory = lock.directory();
+        if lock.is_none() && !has_directory {
+            check_no_joined_nodes()?;
+        }
+        let directory = lock.as_ref().map_or(given.node.data_dir.as_path(), DirectoryLock::directory);
         if !has_directory {
             sources.defaults.push(("node.data_dir", directory.display().to_string()));
         }
@@ -71,7 +75,7 @@ impl Setup {
         let saved = saved_settings(directory)?;
         let step = match ticket.map(|ticket| prepare(directory, ticket)).transpose()? {
             Some(Prepared::Candidate(candidate)) => Step::Join(candidate),
-            None if saved.is_none() => Step::Create(Founder::prepare(&read(&sources)?)?),
+            None if lock.is_none() => Step::Create(Founder::prepare(&read(&sources)?)?),
             Some(Prepared::Member) | None => Step::Restart,
         };
         sources.fallback_file = match &step {
@@ -79,7 +83,7 @@ impl Setup {
             Step::Join(candidate) => Some(candidate.settings()),
             Step::Configured | Step::Restart => saved,
         };
-        Ok(Setup { sources, step, _lock: Some(lock), _ports: None })
+        Ok(Setup { sources, step, _lock: lock, _ports: None })
     }
 
     /// Returns the validated settings. They are provisional until [`Self::finish`] has returned.
@@ -98,22 +102,26 @@ impl Setup {
         let Step::Create(founder) = std::mem::replace(&mut self.step, Step::Configured) else {
             return Err(usage("this node already belongs to a cluster; start it without --init"));
         };
-        let settings = self.choose_addresses()?;
-        self.save(founder.create_cluster(&settings)?)?;
-        eprintln!("created the cluster {} in {}", settings.cluster.id, settings.node.data_dir.display());
-        Ok(())
+        self.create(&founder)
     }
 
-    /// Fails if the node would create a cluster although its settings forbid that.
-    pub(super) fn check_auto_create(&self, settings: &Settings) -> Result<()> {
-        if matches!(self.step, Step::Create(_)) && !settings.cluster.auto_create {
-            return Err(usage(format!(
-                "{} is empty, and cluster.auto_create is false. Mount the node's volume, or pass --join TICKET. To \
-                 create a cluster, run `dunlin serve --init` once with the same settings",
-                settings.node.data_dir.display()
-            )));
+    /// Fails if the node would create a cluster that no person has agreed to. An empty directory may have been lost, and
+    /// a new cluster would then answer the clients of the old one.
+    pub(super) fn confirm_creation(&self, settings: &Settings) -> Result<()> {
+        if !matches!(self.step, Step::Create(_)) {
+            return Ok(());
         }
-        Ok(())
+        let directory = settings.node.data_dir.display();
+        let question = format!(
+            "{directory} is empty. If this node has run before, its data is missing. Create a new cluster? [y/N] "
+        );
+        if settings.cluster.auto_create && matches!(ask(&question)?.to_lowercase().as_str(), "y" | "yes") {
+            return Ok(());
+        }
+        Err(usage(format!(
+            "{directory} is empty. Mount the node's volume if it has run before. To create a cluster, run `dunlin serve \
+             --init` once with the same settings. To join one, pass --join TICKET, with a ticket from `dunlin cluster invite`"
+        )))
     }
 
     /// Creates or joins the cluster if necessary, and returns the final settings. Cancel-safe.
@@ -127,17 +135,18 @@ impl Setup {
                     save_peer_address(&given)?;
                 }
             }
-            Step::Create(founder) => {
-                let settings = self.choose_addresses()?;
-                check_vacant(&settings).await?;
-                let unsaved = founder.create_cluster(&settings)?;
-                begin_probation(&settings.node.data_dir)?;
-                self.save(unsaved)?;
-                warn_of_new_cluster(&settings);
-            }
+            Step::Create(founder) => self.create(&founder)?,
             Step::Join(candidate) => self.join(&candidate).await?,
         }
         self.settings()
+    }
+
+    fn create(&mut self, founder: &Founder) -> Result<()> {
+        let settings = self.choose_addresses()?;
+        self._lock = Some(DirectoryLock::acquire(&settings.node.data_dir)?);
+        self.save(founder.create_cluster(&settings)?)?;
+        eprintln!("created the cluster {} in {}", settings.cluster.id, settings.node.data_dir.display());
+        Ok(())
     }
 
     /// Returns the settings of a node that creates its cluster.
@@ -192,17 +201,6 @@ impl Setup {
         self.sources.fallback_file = saved_settings(&given.node.data_dir)?;
         Ok(())
     }
-}
-
-fn warn_of_new_cluster(settings: &Settings) {
-    tracing::warn!(
-        cluster = %settings.cluster.id,
-        "{} was empty, so this node has created a new cluster; to join an existing cluster instead, delete the \
-         directory and pass --join TICKET. Start it with --cluster-id {} from now on, so that it cannot create \
-         another cluster if its volume is missing",
-        settings.node.data_dir.display(),
-        settings.cluster.id
-    );
 }
 
 /// Returns whether the sources choose the data directory. A configuration file has a default for it.

@@ -534,6 +534,11 @@ impl Control {
         self.policies.is_synced()
     }
 
+    /// Repeats the initial sync of the policies with the nodes of the newest layout, if there are any others.
+    pub fn sync_policies(&mut self) {
+        self.policies.start_initial_sync(self.view.layouts.newest().nodes.iter().map(|node| node.id));
+    }
+
     /// Returns the removal that is in effect. The driver must save it, and pass it as the first input after a restart.
     pub fn removal(&self) -> Option<Removal> {
         self.runs.removal()

@@ -1,7 +1,7 @@
 //! The state files of a data directory on the real file system.
 
 use super::disk::RealDisk;
-use super::state_files::table::Loss;
+use super::state_files::table::Kind;
 use super::state_files::{Contents, Damage, Owner, Scope, StateDirectory, StateError, StateFile};
 use crate::process::error::ServeError;
 use std::path::Path;
@@ -58,7 +58,7 @@ impl DataDir {
     /// Fails unless each file that a node backup needs has a usable copy.
     pub fn check_restorable(&self) -> Result<(), ServeError> {
         for damage in self.check(Scope::BackedUp)? {
-            if damage.is_lost && damage.spec.loss != Loss::KeepAsMarker {
+            if damage.is_lost && damage.spec.kind != Kind::Removable {
                 return Err(self.error(&StateError::Lost(damage)));
             }
         }

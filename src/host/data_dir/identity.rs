@@ -4,7 +4,7 @@ use super::directory::DataDir;
 use super::disk::RealDisk;
 use super::layout_file::decode_layout_file;
 use super::layouts::load_layouts;
-use super::policies::{PolicyHistory, SavedPolicies, create_missing_policies};
+use super::policies::{PolicyHistory, SavedPolicies, create_missing_policies, forget_changes_without_snapshot};
 use super::removal::load_removal;
 use super::state_files::{Owner, StateFile, replace_files, table};
 use crate::process::error::ServeError;
@@ -19,6 +19,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Copied from `cluster.layout_file` on the first start.
 const LAYOUT: StateFile<Layout> = StateFile::new(&table::LAYOUT);
@@ -55,6 +56,10 @@ pub struct NodeIdentity {
     pub policy_history: PolicyHistory,
     /// Whether the node has never had the policies, and the cluster is not known to be new.
     pub may_have_lost_policies: bool,
+    /// The time since the cluster was created, if the directory has not been used since then.
+    pub age_of_new_cluster: Option<Duration>,
+    /// Whether the keys below are those of the last process, so that this one can reset its connections.
+    pub has_earlier_keys: bool,
     /// The key for QUIC stateless resets.
     pub reset_key: [u8; 64],
     /// The key for QUIC connection ids.
@@ -83,7 +88,8 @@ impl NodeIdentity {
         let layout = Layout::clone(layouts.newest());
         check(settings, &layout)?;
         let node = node_of(settings, &layout, directory)?;
-        let is_new_cluster = directory.path().join(GENESIS_FILE).exists();
+        let genesis = fs::metadata(directory.path().join(GENESIS_FILE)).ok();
+        let is_new_cluster = genesis.is_some();
         let may_have_lost_data = first.is_some() && !is_new_cluster;
         let past = if may_have_lost_data { PriorMembership::Possible } else { PriorMembership::None };
         let is_alone = layout.nodes.iter().all(|member| member.id == node);
@@ -107,10 +113,15 @@ impl NodeIdentity {
         if let Some(first) = first {
             directory.save(&LAYOUT, &first)?;
         }
+        forget_changes_without_snapshot(directory)?;
         if is_alone {
             create_missing_policies(directory, node, wall)?;
         }
         let SavedPolicies { policies, history: policy_history } = SavedPolicies::load(directory)?;
+        if is_alone && policy_history == PolicyHistory::Incomplete {
+            return Err(lost_only_policy_changes(directory.path()));
+        }
+        let has_earlier_keys = directory.load(&ENDPOINT_SECRET)?.is_some();
         let (reset_key, connection_key) = endpoint_secret(directory)?;
         let incarnation = next_incarnation(directory, wall)?;
         Ok(NodeIdentity {
@@ -122,6 +133,8 @@ impl NodeIdentity {
             policies,
             policy_history,
             may_have_lost_policies: policy_history == PolicyHistory::NeverSynchronized && !is_new_cluster,
+            age_of_new_cluster: genesis.and_then(|file| file.modified().ok()?.elapsed().ok()),
+            has_earlier_keys,
             reset_key,
             connection_key,
             incarnation,
@@ -237,6 +250,16 @@ pub(super) fn has_store(directory: &DataDir) -> Result<bool, ServeError> {
 fn lost_state_files(directory: &Path) -> ServeError {
     let directory = directory.display();
     ServeError::Refused(format!("{directory} has a store, but its state files are missing. {}", table::LAYOUT.advice))
+}
+
+fn lost_only_policy_changes(directory: &Path) -> ServeError {
+    ServeError::Refused(format!(
+        "{}: both copies of {} are lost, and this node has no peer that knows which credentials they revoked. Restore \
+         them, or delete both copies of {} to start without users, tokens and namespace settings",
+        directory.display(),
+        table::POLICY_CHANGES.name,
+        table::POLICIES.name
+    ))
 }
 
 /// Explains why the only node of a layout cannot start without its data. It would report existing keys as

@@ -42,6 +42,9 @@ pub enum PolicyHistory {
     Synchronized,
     /// The data directory is new or was wiped.
     NeverSynchronized,
+    /// The latest changes are lost, and may include revocations. The damaged file records this state.
+    #[serde(skip)]
+    Incomplete,
 }
 
 /// The contents of the files.
@@ -77,7 +80,7 @@ struct Files {
     allows_changes: bool,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 struct Changes {
     /// The [`Policies::hash`] of the snapshot.
     snapshot: u64,
@@ -104,8 +107,13 @@ impl SavedPolicies {
     pub(super) fn load(directory: &DataDir) -> Result<SavedPolicies, ServeError> {
         let empty = || SavedPolicies { policies: Policies::default(), history: PolicyHistory::NeverSynchronized };
         let Some(mut saved) = directory.load(&POLICIES)? else { return Ok(empty()) };
-        if let Some(changes) = directory.load(&CHANGES)?.filter(|changes| changes.snapshot == saved.policies.hash()) {
-            saved.policies.merge_entries(&changes.entries);
+        match CHANGES.load(directory.files()) {
+            Ok(Some(changes)) if changes.snapshot == saved.policies.hash() => {
+                saved.policies.merge_entries(&changes.entries);
+            }
+            Ok(_) => {}
+            Err(StateError::Lost(_)) => saved.history = PolicyHistory::Incomplete,
+            Err(error) => return Err(directory.error(&error)),
         }
         Ok(saved)
     }
@@ -130,7 +138,9 @@ impl Files {
     /// Returns `None` if a new snapshot is due. That is so once the changes have cost as much as the last one, which makes
     /// the average cost of a change grow with the square root of the document's size.
     fn changes_to(&self, next: &SavedPolicies) -> Option<Changes> {
-        let snapshot = self.snapshot.as_ref().filter(|_| self.allows_changes)?;
+        // Writing the changes would hide their loss from the next process.
+        let is_allowed = self.allows_changes && next.history != PolicyHistory::Incomplete;
+        let snapshot = self.snapshot.as_ref().filter(|_| is_allowed)?;
         let entries = next.policies.changes_since(snapshot);
         if snapshot.iter().count() < MIN_ENTRIES_FOR_CHANGES.max(self.entries_written + entries.len()) {
             return None;
@@ -144,7 +154,7 @@ impl Files {
 
 impl Contents for SavedPolicies {
     fn to_json(&self) -> serde_json::Result<String> {
-        let history = (self.history != PolicyHistory::default()).then_some(self.history);
+        let history = (self.history == PolicyHistory::NeverSynchronized).then_some(self.history);
         serde_json::to_string(&PoliciesFile { history, policies: &self.policies })
     }
 
@@ -232,9 +242,10 @@ impl PolicyWriter {
         let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
         match std::mem::replace(&mut files.saved.history, PolicyHistory::Synchronized) {
             PolicyHistory::Synchronized => Ok(()),
-            PolicyHistory::NeverSynchronized => {
+            PolicyHistory::NeverSynchronized | PolicyHistory::Incomplete => {
                 files.snapshot = None;
-                self.directory.save(&POLICIES, &files.saved)
+                self.directory.save(&POLICIES, &files.saved)?;
+                replace_lost_changes(&self.directory)
             }
         }
     }
@@ -243,6 +254,21 @@ impl PolicyWriter {
 /// Loads the policies from the data directory of a running or stopped node.
 pub fn load_policies(directory: &Path) -> Result<SavedPolicies, ServeError> {
     SavedPolicies::load(&DataDir::open(directory)?)
+}
+
+fn replace_lost_changes(directory: &DataDir) -> Result<(), ServeError> {
+    match CHANGES.load(directory.files()) {
+        Err(StateError::Lost(_)) => directory.save(&CHANGES, &Changes::default()),
+        _ => Ok(()),
+    }
+}
+
+/// Forgets a loss of the changes if their snapshot is gone too. No revoked credential can return from it then.
+pub(super) fn forget_changes_without_snapshot(directory: &DataDir) -> Result<(), ServeError> {
+    if directory.load(&POLICIES)?.is_some() {
+        return Ok(());
+    }
+    replace_lost_changes(directory)
 }
 
 /// Creates the file, if it and its copy are missing, for a node that has no peer to get the policies from.
@@ -340,6 +366,51 @@ mod tests {
         assert!(has_change(&snapshot));
         write_token(&mut snapshot, 1, Some("1"));
         assert!(!has_change(&snapshot));
+    }
+
+    /// Saves random changes, and loses their file in each way. The model is whether a synchronization has followed.
+    #[test]
+    fn lost_changes_are_reported_at_each_start_until_the_policies_are_synchronized() {
+        for seed in 0..12 {
+            let mut random = dunlin_model::base::Random::from_seed(seed);
+            let (home, files) = DataDir::temporary();
+            let mut policies = Policies::default();
+            (0..200).for_each(|number| write_token(&mut policies, number, Some("1")));
+            let saved = SavedPolicies { policies: policies.clone(), history: PolicyHistory::Synchronized };
+            let mut save_changes = |writer: &PolicyWriter, at_least: u64| {
+                for _ in 0..at_least + random.below(3) {
+                    write_token(&mut policies, random.below(200) as usize, None);
+                    writer.save(&policies).unwrap();
+                }
+                policies.clone()
+            };
+            let writer = PolicyWriter::new(files.clone(), saved, ClusterVersion::V6);
+            save_changes(&writer, 2);
+            let outdated = std::fs::read(home.path().join(table::POLICY_CHANGES.name)).unwrap();
+            save_changes(&writer, 1);
+            files.initialize(files.owner().unwrap().unwrap()).unwrap();
+            for path in table::POLICY_CHANGES.copies().map(|name| home.path().join(name)) {
+                match seed % 3 {
+                    0 => std::fs::remove_file(path).unwrap(),
+                    1 => std::fs::write(path, "corrupt").unwrap(),
+                    _ => std::fs::write(path, &outdated).unwrap(),
+                }
+            }
+            let restart = || {
+                let files = DataDir::open(home.path()).unwrap();
+                files.check_startable().unwrap();
+                files.files().repair().unwrap();
+                let saved = SavedPolicies::load(&files).unwrap();
+                assert_eq!(saved.history, PolicyHistory::Incomplete, "seed {seed}");
+                PolicyWriter::new(files, saved, ClusterVersion::V6)
+            };
+            save_changes(&restart(), 2);
+            let writer = restart();
+            let policies = save_changes(&writer, 1);
+            writer.mark_synchronized().unwrap();
+            let expected = SavedPolicies { policies, history: PolicyHistory::Synchronized };
+            assert_eq!(load_policies(home.path()).unwrap(), expected, "seed {seed}");
+        }
     }
 
     #[test]

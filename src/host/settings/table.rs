@@ -73,10 +73,10 @@ settings! {
         /// The cluster id. Nodes of other clusters are refused.
         id: ClusterId = "00000000000000000000000000000000", Bounds::NONE;
         "Never change it."
-        /// Whether a node with an empty data directory, and without an id or a ticket, creates a cluster. If not, only
-        /// `dunlin serve --init` does.
+        /// Whether a node with an empty data directory, and without an id or a ticket, offers to create a cluster if it
+        /// runs at a terminal. Otherwise only `dunlin serve --init` creates one.
         auto_create: bool = "true", Bounds::NONE;
-        "Disable it in a service, so that a missing volume stops the node. The image and the systemd unit do."
+        "Disable it if the node gets a terminal that nobody watches. The image does."
         /// The number of partitions of the key space, a power of two. It must match the layout.
         partitions: u32 = "1024", Bounds::between(1, Partitioning::MAX_COUNT as u64);
         "Choose it before creating the cluster: at least ten per node at the largest planned size."

@@ -23,8 +23,6 @@ pub struct PeerAdmission {
     pub rules: watch::Sender<Arc<PeerRules>>,
     /// The admitted peer that has last reported that this node is revoked.
     pub refused_by: watch::Sender<Option<NodeId>>,
-    /// The address of the last node of another cluster with which a handshake has failed, or empty.
-    pub other_cluster: watch::Sender<String>,
     refusals: Refusals,
     configured: watch::Sender<ConfiguredAuthorities>,
 }

@@ -1,5 +1,6 @@
 //! Rate-limited logging of membership changes.
 
+use dunlin_core::control::LayoutEvent;
 use dunlin_core::membership::{MemberEvent, MemberTable};
 use dunlin_model::base::{NodeId, Time};
 use std::time::Duration;
@@ -67,6 +68,34 @@ fn write(event: &MemberEvent, members: &MemberTable) {
             tracing::error!(%node, name = name(node), known = ?stored, received = ?received, "two processes are using the same node identity");
         }
         MemberEvent::IdentityLost => tracing::error!("another process has taken over this node's identity"),
+    }
+}
+
+pub(super) fn log_rollback(peer: NodeId, members: &MemberTable) {
+    tracing::warn!(
+        %peer,
+        name = name_of(members, peer),
+        "the data directory lacks data that this node once had, so it was rolled back, replaced or not synced before \
+         a power loss; bootstrapping all partitions from the other replicas"
+    );
+}
+
+pub(super) fn log_layout(layout_event: LayoutEvent, members: &MemberTable) {
+    match layout_event {
+        LayoutEvent::Adopted { version } => tracing::info!(version, "layout adopted"),
+        LayoutEvent::ReadsSwitched { version } => {
+            tracing::info!(version, "data transfer complete; reads now use this layout")
+        }
+        LayoutEvent::Ended { version } => tracing::info!(version, "layout retired"),
+        LayoutEvent::Conflict { from, version } => {
+            tracing::error!(node = %from, name = name_of(members, from), version, "a peer has a different layout with the same version; ignoring its layouts");
+        }
+        LayoutEvent::Removed { version } => tracing::error!(version, "this node was declared dead"),
+        LayoutEvent::RolledBack => {
+            tracing::error!(
+                "peers have newer layout state for this node than its disk has; the disk was lost or rolled back"
+            );
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 //! It has its own async runtime and UDP socket, so client load cannot delay the failure detector.
 
 mod addresses;
+pub(crate) mod former_peers;
 mod gossip_gate;
 mod member_log;
 mod requests;
@@ -10,4 +11,3 @@ pub(crate) mod settings_check;
 mod skew_log;
 pub(crate) mod task;
 pub(crate) mod thread;
-mod unknown_peers;

@@ -40,7 +40,8 @@ pub(super) struct EncryptionGate {
 
 impl EncryptionGate {
     pub(super) fn new(view: &View, own: Arc<NodeSettings>, history: PolicyHistory) -> Self {
-        let directory = if history == PolicyHistory::Synchronized { DirectoryUse::Used } else { DirectoryUse::New };
+        let directory =
+            if history == PolicyHistory::NeverSynchronized { DirectoryUse::New } else { DirectoryUse::Used };
         let is_current = directory == DirectoryUse::Used && view.layouts.freshness != LayoutFreshness::Unknown;
         Self {
             me: view.me,

@@ -1,16 +1,16 @@
 //! The event loop of the control thread, which drives [`Control`].
 
+use super::former_peers::{CHECK_INTERVAL, FormerPeerWait};
 use super::gossip_gate::GossipGate;
-use super::member_log::{MemberLog, name_of};
+use super::member_log::{MemberLog, log_layout, log_rollback};
 use super::requests::PendingRequests;
 use super::settings_check::EncryptionGate;
 use super::skew_log::SkewLog;
-use super::unknown_peers;
 use dunlin_core::control::{
     ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutFreshness, LayoutState, ModeConflict,
     PolicyInput, Removal, RunInput, StoreCheck, View,
 };
-use dunlin_core::membership::{DetectorInput, MemberEvent, MemberTable};
+use dunlin_core::membership::{DetectorInput, MemberEvent};
 use dunlin_core::replication::Message;
 use dunlin_host::data_dir::DataDir;
 use dunlin_host::data_dir::layouts::{LayoutWriter, PersistStall};
@@ -70,6 +70,7 @@ pub(crate) struct ControlContext {
     /// Receives every policy update.
     pub(crate) authenticator: Arc<Authenticator>,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) former_peers: Option<FormerPeerWait>,
 }
 
 /// The state of the control thread.
@@ -84,8 +85,6 @@ pub(super) struct ControlTask {
     policy_writer: PolicyWriter,
     /// Whether the saved policies take effect if no peer responds within [`SAVED_POLICIES_DELAY`].
     may_use_saved_policies: bool,
-    /// Whether this node was alone in the backup that it has started from. It then admits no clients at first.
-    awaits_unknown_peers: bool,
     /// Whether a peer has shown that this process started from an outdated directory.
     was_rolled_back: bool,
     saved_removal: Option<Removal>,
@@ -117,9 +116,7 @@ impl ControlTask {
     ) -> Self {
         let own_settings = Arc::clone(&context.snapshots.borrow().own_settings);
         let version = control.view().layouts.newest().cluster_version;
-        let awaits_unknown_peers = unknown_peers::is_alone(control.view()) && !context.authenticator.is_synchronized();
         Self {
-            awaits_unknown_peers,
             encryption_gate: EncryptionGate::new(control.view(), Arc::clone(&own_settings), saved.history),
             own_settings,
             settings: Arc::default(),
@@ -127,7 +124,7 @@ impl ControlTask {
             control,
             context,
             halted: None,
-            may_use_saved_policies: saved.history == PolicyHistory::Synchronized || awaits_unknown_peers,
+            may_use_saved_policies: saved.history == PolicyHistory::Synchronized,
             layout_writer: LayoutWriter::new(directory.clone()),
             policy_writer: PolicyWriter::new(directory.clone(), saved, version),
             directory,
@@ -152,6 +149,7 @@ impl ControlTask {
         let mut effects = Vec::new();
         let mut persist_stall = self.persist_stall.subscribe();
         let mut saved_policies_due = started + SAVED_POLICIES_DELAY;
+        let mut former_peer_checks = tokio::time::interval(CHECK_INTERVAL);
         self.begin(&mut effects);
         let mut duplicate = self.context.transport.duplicate();
         duplicate.mark_changed();
@@ -183,6 +181,7 @@ impl ControlTask {
                 Ok(()) = duplicate.changed() => Next::Duplicate(duplicate.borrow_and_update().clone()),
                 Ok(()) = version_error.changed() => Next::WrongBinary(*version_error.borrow_and_update()),
                 Ok(()) = persist_stall.changed() => Next::Publish,
+                _ = former_peer_checks.tick(), if self.context.former_peers.is_some() => Next::CheckFormerPeers,
                 () = tokio::time::sleep_until(saved_policies_due), if self.may_use_saved_policies => Next::UseSavedPolicies,
                 // Use a new timer each time. Most deadlines belong to pings that get a response, and a stale timer
                 // would wake the thread.
@@ -192,7 +191,8 @@ impl ControlTask {
                 }
             };
             match next {
-                Next::UseSavedPolicies => self.use_saved_policies(&mut saved_policies_due),
+                Next::CheckFormerPeers => self.check_former_peers(&mut saved_policies_due),
+                Next::UseSavedPolicies => self.use_saved_policies(),
                 Next::Input(input) => self.handle(input, &mut effects),
                 Next::Request(request) => self.on_request(request, &mut effects),
                 Next::Publish => self.publish(),
@@ -311,16 +311,19 @@ impl ControlTask {
         self.admit_clients_if_current();
     }
 
-    fn use_saved_policies(&mut self, due: &mut tokio::time::Instant) {
-        let elapsed = self.context.clock.started().elapsed();
-        if self.awaits_unknown_peers && unknown_peers::may_appear(elapsed, self.control.view(), &self.context.transport)
-        {
-            *due += unknown_peers::CHECK_INTERVAL;
-            return;
+    /// Ends the wait for former peers when it is over. If they have appeared, this node now starts as one of them.
+    fn check_former_peers(&mut self, saved_policies_due: &mut tokio::time::Instant) {
+        let ControlContext { former_peers, transport, .. } = &mut self.context;
+        *saved_policies_due = tokio::time::Instant::now() + SAVED_POLICIES_DELAY;
+        // Clients are served once this value is dropped, which must follow their admission.
+        if let Some(_ended) = former_peers.take_if(|wait| !wait.continues(self.control.view(), transport)) {
+            self.control.sync_policies();
+            self.admit_clients_if_current();
         }
+    }
+
+    fn use_saved_policies(&mut self) {
         self.may_use_saved_policies = false;
-        self.awaits_unknown_peers = false;
-        self.admit_clients_if_current();
         if self.context.authenticator.is_synchronized() {
             return;
         }
@@ -353,7 +356,7 @@ impl ControlTask {
     fn admit_clients_if_current(&mut self) {
         let has_layouts = self.control.view().layouts.freshness == LayoutFreshness::Current;
         let is_current = has_layouts && self.control.policies_synced() && self.halted.is_none();
-        if is_current && !self.awaits_unknown_peers && !self.context.authenticator.is_synchronized() {
+        if is_current && self.context.former_peers.is_none() && !self.context.authenticator.is_synchronized() {
             self.context.authenticator.mark_synchronized();
             self.publish();
         }
@@ -457,6 +460,9 @@ impl ControlTask {
                 }
                 ControlEffect::RolledBack { peer } => {
                     self.was_rolled_back = true;
+                    if let Some(wait) = &mut self.context.former_peers {
+                        wait.on_rollback();
+                    }
                     log_rollback(peer, self.control.members());
                 }
                 ControlEffect::ModeConflict { peer, conflict } => self.on_mode_conflict(peer, conflict),
@@ -529,6 +535,7 @@ enum Next {
     Publish,
     /// [`SAVED_POLICIES_DELAY`] has passed without a policy sync.
     UseSavedPolicies,
+    CheckFormerPeers,
     /// The transport has found another process with this node's identity, if there is evidence.
     Duplicate(Option<Duplicate>),
     /// A peer has shown that this binary does not support the cluster version, if there is an error.
@@ -544,34 +551,6 @@ async fn saved<T>(saving: &mut Saving<T>, input: fn(T) -> ControlInput) -> Next 
         task.await.unwrap_or_else(|error| Err(ServeError::Failed(format!("cannot save the cluster state: {error}"))));
     *saving = None;
     saved.map_or_else(|error| Next::Failed(error.to_string()), |result| Next::Input(input(result)))
-}
-
-fn log_rollback(peer: NodeId, members: &MemberTable) {
-    tracing::warn!(
-        %peer,
-        name = name_of(members, peer),
-        "the data directory lacks data that this node once had, so it was rolled back, replaced or not synced before \
-         a power loss; bootstrapping all partitions from the other replicas"
-    );
-}
-
-fn log_layout(layout_event: LayoutEvent, members: &MemberTable) {
-    match layout_event {
-        LayoutEvent::Adopted { version } => tracing::info!(version, "layout adopted"),
-        LayoutEvent::ReadsSwitched { version } => {
-            tracing::info!(version, "data transfer complete; reads now use this layout")
-        }
-        LayoutEvent::Ended { version } => tracing::info!(version, "layout retired"),
-        LayoutEvent::Conflict { from, version } => {
-            tracing::error!(node = %from, name = name_of(members, from), version, "a peer has a different layout with the same version; ignoring its layouts");
-        }
-        LayoutEvent::Removed { version } => tracing::error!(version, "this node was declared dead"),
-        LayoutEvent::RolledBack => {
-            tracing::error!(
-                "peers have newer layout state for this node than its disk has; the disk was lost or rolled back"
-            );
-        }
-    }
 }
 
 fn removed(layout_event: LayoutEvent) -> Option<ServeError> {

@@ -5,7 +5,7 @@ use super::task::{ControlContext, ControlTask};
 use dunlin_core::control::{ActorGcMode, Control, LayoutReplicator, PolicyReplicator, RunHistory};
 use dunlin_core::membership::{Detector, Identity};
 use dunlin_host::data_dir::identity::NodeIdentity;
-use dunlin_host::data_dir::policies::SavedPolicies;
+use dunlin_host::data_dir::policies::{PolicyHistory, SavedPolicies};
 use dunlin_host::process::SHUTDOWN_TIMEOUT;
 use dunlin_host::process::error::ServeError;
 use dunlin_host::settings::Settings;
@@ -44,6 +44,8 @@ impl ControlThread {
             PolicyReplicator::new(identity.node, identity.policies.clone(), entropy()).with_initial_sync(nodes);
         if identity.may_have_lost_policies {
             policies.on_lost_policies();
+        } else if identity.policy_history == PolicyHistory::Incomplete {
+            policies.on_lost_changes();
         }
         let control = Control::new(identity.node, layouts, policies, detector, runs, shards)
             .with_actor_gc(ActorGcMode::Automatic)

@@ -36,22 +36,6 @@ impl DirectoryLock {
         })
     }
 
-    /// Locks the default directory for a node without a ticket. Fails if the directory is missing although nodes next
-    /// to it have joined a cluster.
-    pub fn default_without_ticket() -> Result<Self, ServeError> {
-        let directory = Path::new(DEFAULT_DIRECTORY);
-        if saved_settings(directory)?.is_none()
-            && let Some((other, _)) = joined_nodes()?.first()
-        {
-            return Err(ServeError::Refused(format!(
-                "{DEFAULT_DIRECTORY} has no node, but {} belongs to an existing cluster. Start that node with \
-                 --node-data-dir, add a node with --join TICKET, or delete the directory to create a new cluster",
-                other.display()
-            )));
-        }
-        Self::acquire(directory)
-    }
-
     /// Locks one of `dunlin-data`, `dunlin-data-2` and so on for a node with a ticket, so that the same command starts
     /// and restarts several nodes on one machine. A stopped node that joined earlier is preferred to a new directory,
     /// unless `wanted` or the ticket has another name. Nodes that know that they were removed come last.
@@ -101,6 +85,16 @@ impl DirectoryLock {
             Err(error) => Err(ServeError::from_io(&path, &error.into())),
         }
     }
+}
+
+/// Fails if nodes next to the empty default directory have joined a cluster.
+pub fn check_no_joined_nodes() -> Result<(), ServeError> {
+    let Some((other, _)) = joined_nodes()?.into_iter().next() else { return Ok(()) };
+    Err(ServeError::Refused(format!(
+        "{DEFAULT_DIRECTORY} has no node, but {} belongs to an existing cluster. Start that node with \
+         --node-data-dir, add a node with --join TICKET, or delete the directory to create a new cluster",
+        other.display()
+    )))
 }
 
 fn default_directories() -> impl Iterator<Item = PathBuf> {

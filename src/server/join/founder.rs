@@ -13,6 +13,7 @@ use dunlin_model::base::{ClusterId, NodeId};
 use dunlin_model::ring::{Layout, LayoutNode, Partitioning};
 use dunlin_store::{FileName, is_store_file};
 use std::fmt::Display;
+use std::io::ErrorKind;
 use std::path::PathBuf;
 
 /// The first node's name, unless its settings give one.
@@ -25,11 +26,22 @@ pub struct Founder {
 }
 
 impl Founder {
-    /// Checks that nothing in the settings or the data directory suggests that the node belongs to an existing cluster.
+    /// Checks that a cluster can be created, and changes nothing.
     pub fn prepare(settings: &Settings) -> Result<Founder, ServeError> {
+        Self::check_unused(settings)?;
+        Ok(Founder { directory: settings.node.data_dir.clone(), cluster: ClusterId(rand::random()) })
+    }
+
+    /// Checks that nothing in the settings or the data directory suggests that the node belongs to an existing cluster.
+    fn check_unused(settings: &Settings) -> Result<(), ServeError> {
         let directory = &settings.node.data_dir;
         let refused = |why: String| Err(ServeError::Refused(format!("{}: {why}", directory.display())));
-        let names = significant_files(directory).map_err(|error| ServeError::from_io(directory, &error))?;
+        let names = match significant_files(directory) {
+            Ok(names) => names,
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            Err(error) if error.kind() == ErrorKind::NotADirectory => return refused("not a directory".into()),
+            Err(error) => return Err(ServeError::from_io(directory, &error)),
+        };
         let has = |file: &str| names.iter().any(|name| name == file);
         if has(JOINING_FILE) {
             return refused(
@@ -53,7 +65,7 @@ impl Founder {
                 "not empty (found {name}), but it has no {SETTINGS_FILE}. If it belongs to a node from `dunlin \
                  cluster init`, pass that node's --config. A new cluster requires an empty data directory"
             )),
-            None => Ok(Founder { directory: directory.clone(), cluster: ClusterId(rand::random()) }),
+            None => Ok(()),
         }
     }
 
@@ -64,10 +76,13 @@ impl Founder {
         (self.directory.join(SETTINGS_FILE), file_with("", &given))
     }
 
-    /// Writes the cluster's CA, secret and first layout. The cluster exists once the returned settings are saved.
+    /// Writes the cluster's CA, secret and first layout to the locked directory. The cluster exists once the returned
+    /// settings are saved.
     ///
     /// The layout has the configured replication factor, so the number of replicas grows as nodes are added.
     pub fn create_cluster(&self, settings: &Settings) -> Result<UnsavedSettings, ServeError> {
+        // Another process may have used the directory before it was locked.
+        Self::check_unused(settings)?;
         let refused = |error: &dyn Display| ServeError::Refused(format!("cannot create a cluster: {error}"));
         let directory = &self.directory;
         let cluster = self.cluster;

@@ -15,12 +15,10 @@ mod client;
 mod data_directory;
 mod founder;
 mod pinned_verifier;
-pub(crate) mod probation;
 mod saved_settings;
 
 pub use candidate::{Candidate, Prepared, prepare};
-pub use data_directory::{DEFAULT_DIRECTORY, DirectoryLock};
+pub use data_directory::{DEFAULT_DIRECTORY, DirectoryLock, check_no_joined_nodes};
 pub use dunlin_host::data_dir::join_files::load_joined_settings;
 pub use founder::Founder;
-pub use probation::begin_probation;
 pub use saved_settings::{UnsavedSettings, save_peer_address};

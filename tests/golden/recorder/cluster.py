@@ -71,6 +71,11 @@ class Cluster:
             text = text.replace(f"[{section}]\n", f"[{section}]\n{key} = {json.dumps(value)}\n")
         path.write_text(text)
 
+    def create(self, name: str, *more: str) -> None:
+        """Creates a one-node cluster, and starts its node."""
+        self.run(" ".join(["serve --init --node-http-address 127.0.0.1:0", *self.options[name], *more]))
+        self.start(name)
+
     def start(self, name: str, *more: str) -> None:
         command = [str(self.binary), "serve", *self.options[name], *more, "--node-http-address", "127.0.0.1:0"]
         command += ["--storage-segment-bytes", "1MiB"]

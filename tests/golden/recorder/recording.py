@@ -49,8 +49,11 @@ class Recording:
         cluster = self.cluster
         for name in NAMES:
             cluster.options[name] = ["--node-data-dir", name]
-            origin = ["--cluster-partitions", PARTITIONS] if name == "a" else ["--join", cluster.run("cluster invite")]
-            cluster.start(name, "--node-name", name, "--node-peer-address", cluster.peers[name], *origin)
+            own = ["--node-name", name, "--node-peer-address", cluster.peers[name]]
+            if name == "a":
+                cluster.create(name, *own, "--cluster-partitions", PARTITIONS)
+            else:
+                cluster.start(name, *own, "--join", cluster.run("cluster invite"))
             cluster.wait_until_ready()
         self.apply_layout()
 

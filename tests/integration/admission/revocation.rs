@@ -1,6 +1,6 @@
 //! Removed nodes, tickets and rotation.
 
-use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
+use crate::support::manual_cluster::{Cluster, Node, create_cluster, free_port_pair};
 use crate::support::process::{dunlin, status_and_last_line, wait_for};
 use dunlin_client::{Method, Request};
 use serde_json::Value;
@@ -195,7 +195,8 @@ fn authority_is_rotated_for_a_first_node_that_never_connected() {
 fn cluster_grows_after_its_founder_is_removed() {
     let home = tempfile::tempdir().unwrap();
     let start = |name, more: &[&str]| Node::start(serve(home.path(), name, more));
-    let a = start("a", &["--cluster-replicas", "1"]);
+    create_cluster(serve(home.path(), "a", &["--cluster-replicas", "1"]));
+    let a = start("a", &[]);
     let ticket = run(a.wait_ready(), "cluster invite");
     let [b, gateway] = ["b", "gateway"].map(|name| start(name, &["--join", &ticket]));
     run(&a, "cluster apply --wait --add b");

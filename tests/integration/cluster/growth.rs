@@ -1,12 +1,15 @@
 //! Starting without configuration, growing the cluster, and nodes that share one set of files as containers do.
 
 use crate::support::commands::succeeds;
-use crate::support::manual_cluster::{Node, free_port_pair};
-use crate::support::process::{dunlin, status_and_last_line, wait_for};
-use dunlin_client::Request;
+use crate::support::manual_cluster::{Node, create_cluster, free_port_pair};
+use crate::support::process::{dunlin, open_terminal, status_and_last_line, wait_for};
+use crate::support::requests::{expect, with_header};
+use dunlin_client::{Method, Request};
 use dunlin_host::tls::certificates::Authority;
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::fs;
+use std::io::Write;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
@@ -24,6 +27,13 @@ fn serve(home: &Path, more: &[&str]) -> Command {
 fn first_start(home: &Path, more: &[&str]) -> Node {
     let peer = format!("127.0.0.1:{}", free_port_pair());
     Node::start(serve(home, &[&["--node-peer-address", &peer], more].concat()))
+}
+
+/// Creates a cluster, and starts its first node.
+fn found(home: &Path, more: &[&str]) -> Node {
+    let peer = format!("127.0.0.1:{}", free_port_pair());
+    create_cluster(serve(home, &[&["--node-peer-address", &peer], more].concat()));
+    Node::start(serve(home, more))
 }
 
 /// Runs a `dunlin cluster` subcommand against `node`, and returns its standard output and standard error.
@@ -73,7 +83,7 @@ fn help_shows_the_defaults_of_a_node_without_configuration() {
         let text = rest.split("<VALUE>").nth(usize::from(rest.starts_with("<VALUE>"))).unwrap();
         text.split_once("[default: ").map_or("", |(_, default)| default.split([' ', ',', ']']).next().unwrap())
     };
-    first_start(home.path(), &[]).wait_for_log("created a new cluster");
+    found(home.path(), &[]);
     let saved = fs::read_to_string(home.path().join(default_of("node-data-dir")).join("joined.toml")).unwrap();
     let saved: toml::Table = saved.parse().unwrap();
     let given_or_random = ["node-http-address", "node-peer-address", "cluster-id"];
@@ -92,8 +102,7 @@ fn help_shows_the_defaults_of_a_node_without_configuration() {
 fn single_node_keeps_its_data_and_grows_to_five_with_one_ticket() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
-    let first = first_start(home, &["--cluster-partitions", "16"]);
-    first.wait_for_log("created a new cluster");
+    let first = found(home, &["--cluster-partitions", "16"]);
     write_keys(first.wait_ready());
     assert_eq!(first.get_json("/cluster")["replicas"], 1);
     let (code, message) = status_and_last_line(serve(home, &[]).output().unwrap());
@@ -106,7 +115,6 @@ fn single_node_keeps_its_data_and_grows_to_five_with_one_ticket() {
     drop(first);
     let first = Node::start(serve(home, &[]));
     read_keys(first.wait_ready(), 1);
-    assert!(!first.log().contains("created a new cluster"));
 
     let mut others = vec![first_start(home, &join), first_start(home, &join)];
     first.wait_for_members(&["node1", "node2", "node3"]);
@@ -152,7 +160,7 @@ fn single_node_keeps_its_data_and_grows_to_five_with_one_ticket() {
 #[test]
 fn chosen_number_of_replicas_is_kept_and_default_ports_are_distinct() {
     let home = tempfile::tempdir().unwrap();
-    let first = first_start(home.path(), &["--cluster-partitions", "8", "--cluster-replicas", "2"]);
+    let first = found(home.path(), &["--cluster-partitions", "8", "--cluster-replicas", "2"]);
     let (ticket, _) = operate(first.wait_ready(), &["invite"]);
     let _others = [(); 2].map(|()| {
         let mut command = serve(home.path(), &["--join", &ticket]);
@@ -171,7 +179,7 @@ fn node_on_all_interfaces_needs_a_decision_for_plain_http_and_logs_no_token() {
         let (code, message) = status_and_last_line(serve(home.path(), &public).args(more).output().unwrap());
         assert!(code == Some(2) && message.contains("tls.require_https = false"), "{message}");
     }
-    let node = first_start(home.path(), &[&public[..], &["--tls-require-https=false"]].concat());
+    let node = found(home.path(), &[&public[..], &["--tls-require-https=false"]].concat());
     node.wait_for_log("dunlin-data/admin-token");
     let own = fs::read_to_string(home.path().join("dunlin-data/admin-token")).unwrap();
     let run = |node: &Node, token: &str, arguments: &[&str]| {
@@ -204,7 +212,7 @@ fn service_creates_its_cluster_only_on_request_and_where_its_file_says() {
     fs::write(home.path().join("node.toml"), file).unwrap();
     let service = |more: &[&str]| {
         let mut command = serve(home.path(), &["--config", "node.toml", "--cluster-partitions", "8"]);
-        command.env("DUNLIN_DEFAULT_NODE_DATA_DIR", "image").env("DUNLIN_DEFAULT_CLUSTER_AUTO_CREATE", "false");
+        command.env("DUNLIN_DEFAULT_NODE_DATA_DIR", "image");
         command.args(more);
         command
     };
@@ -221,88 +229,137 @@ fn service_creates_its_cluster_only_on_request_and_where_its_file_says() {
 }
 
 #[test]
-fn first_node_without_its_directory_creates_no_second_cluster() {
+fn empty_directory_stays_empty_unless_a_person_agrees() {
+    let home = tempfile::tempdir().unwrap();
+    let peer = format!("127.0.0.1:{}", free_port_pair());
+    let command = |more: &[&str]| {
+        serve(home.path(), &[&["--node-peer-address", &peer, "--cluster-partitions", "8"], more].concat())
+    };
+    let assert_refused = |command: &mut Command| {
+        let (code, message) = status_and_last_line(command.output().unwrap());
+        assert!(code == Some(2) && message.contains("serve --init") && message.contains("--join"), "{message}");
+        assert_eq!(fs::read_dir(home.path()).unwrap().count(), 0);
+    };
+    assert_refused(&mut command(&[]));
+    assert_refused(&mut command(&["--cluster-auto-create=true", "--node-data-dir", "."]));
+    let (pipe, mut writer) = std::io::pipe().unwrap();
+    writer.write_all(b"y\n").unwrap();
+    assert_refused(command(&[]).stdin(pipe));
+    for (answer, flags) in [("\n", &[][..]), ("no\n", &[]), ("\x04", &[]), ("y\n", &["--cluster-auto-create=false"])] {
+        let (mut keyboard, terminal) = open_terminal();
+        keyboard.write_all(answer.as_bytes()).unwrap();
+        assert_refused(command(flags).stdin(terminal));
+    }
+
+    let (mut keyboard, terminal) = open_terminal();
+    keyboard.write_all(b"y\n").unwrap();
+    let mut agreed = command(&[]);
+    agreed.stdin(terminal);
+    let node = Node::start(agreed);
+    node.wait_for_log("Create a new cluster?");
+    expect(201, node.wait_ready().send(Request::put(b"key", "v")));
+}
+
+#[test]
+fn wiped_node_creates_no_cluster_and_strangers_stop_none() {
     let (home, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let peer = format!("127.0.0.1:{}", free_port_pair());
     let flags = ["--node-peer-address", &peer, "--cluster-partitions", "8"];
-    let first = Node::start(serve(home.path(), &flags));
+    create_cluster(serve(home.path(), &flags));
+    let first = Node::start(serve(home.path(), &[]));
     let ticket = operate(first.wait_ready(), &["invite"]).0;
-    let second = first_start(other.path(), &["--join", &ticket]);
+    let _second = first_start(other.path(), &["--join", &ticket]);
     first.wait_for_members(&["node1", "node2"]);
     apply(&first, &[]);
     drop(first);
     fs::remove_dir_all(home.path().join("dunlin-data")).unwrap();
-    let assert_refused = || {
-        let mut node = Node::start(serve(home.path(), &flags));
-        assert_eq!(wait_for("the node to exit", || node.exit_status()), Some(2));
-        node.wait_for_log("has probably lost its data directory");
-    };
-    assert_refused();
-    // By now, the peer has no connection left and only dials.
-    second.wait_for_log("cannot connect to a peer");
-    assert_refused();
-    let (code, message) = status_and_last_line(serve(home.path(), &flags).arg("--init").output().unwrap());
-    assert!(code == Some(0) && message.contains("created the cluster"), "{message}");
-}
+    let (code, message) = status_and_last_line(serve(home.path(), &[]).output().unwrap());
+    assert!(code == Some(2) && message.contains("dunlin-data is empty"), "{message}");
 
-#[test]
-fn cluster_that_a_wiped_node_has_created_stops_when_the_old_peers_return() {
-    let (home, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let peer = format!("127.0.0.1:{}", free_port_pair());
-    let start = || Node::start(serve(home.path(), &["--node-peer-address", &peer, "--cluster-partitions", "8"]));
-    let first = start();
-    let ticket = operate(first.wait_ready(), &["invite"]).0;
-    let second = first_start(other.path(), &["--join", &ticket]);
-    first.wait_for_members(&["node1", "node2"]);
-    apply(&first, &[]);
-    let marker = home.path().join("dunlin-data/probation");
-    assert!(!marker.exists());
-    drop((first, second));
-    fs::remove_dir_all(home.path().join("dunlin-data")).unwrap();
-    assert_eq!(start().wait_ready().send(Request::put(b"stray", "v")).status, 201);
-    let assert_stops = |mut node: Node| {
-        assert_eq!(wait_for("the node to exit", || node.exit_status()), Some(2));
-        node.wait_for_log("has probably lost its data directory");
-        node.log()
-    };
-
-    let restarted = start();
-    restarted.wait_ready();
+    // The second node keeps dialing the address, at which the operator now asks for a new cluster.
+    create_cluster(serve(home.path(), &flags));
+    let new = Node::start(serve(home.path(), &[]));
+    new.wait_for_log("belongs to another cluster");
     let stale = tempfile::tempdir().unwrap();
     let (_, message) = status_and_last_line(serve(stale.path(), &["--join", &ticket]).output().unwrap());
     assert!(message.contains("the ticket is for another cluster"), "{message}");
-    assert_eq!(restarted.send(Request::get(b"stray")).body, "v");
-    let second = Node::start(serve(other.path(), &["--join", &ticket]));
-    assert_stops(restarted);
-    drop(second);
-    assert!(!assert_stops(start()).contains(" serving"));
-    fs::remove_file(marker).unwrap();
-    assert_eq!(start().wait_ready().send(Request::get(b"stray")).body, "v");
+    expect(201, new.wait_ready().send(Request::put(b"key", "v")));
 }
 
-#[test]
-fn node_restored_from_when_it_was_alone_returns_no_old_value() {
+/// An earlier state of the first node's directory.
+#[derive(Clone, Copy, PartialEq)]
+enum Earlier {
+    Backup,
+    Snapshot,
+    SnapshotBeforeFirstStart,
+}
+
+/// Grows a cluster, and takes its first node back to when it was alone. Its first responses must be current.
+fn check_return_to(earlier: Earlier) {
     let homes = [(); 3].map(|()| tempfile::tempdir().unwrap());
-    let first = first_start(homes[0].path(), &["--cluster-partitions", "8"]);
-    assert_eq!(first.wait_ready().send(Request::put(b"key", "old")).status, 201);
-    let [data, backup] = ["dunlin-data", "backup"].map(|name| homes[0].path().join(name).display().to_string());
-    succeeds(&["backup", &data, "--to", &backup]);
+    let [data, saved] = ["dunlin-data", "saved"].map(|name| homes[0].path().join(name).display().to_string());
+    let snapshot = || assert!(Command::new("cp").args(["-Rp", &data, &saved]).status().unwrap().success());
+    let peer = format!("127.0.0.1:{}", free_port_pair());
+    create_cluster(serve(homes[0].path(), &["--node-peer-address", &peer, "--cluster-partitions", "8"]));
+    if earlier == Earlier::SnapshotBeforeFirstStart {
+        snapshot();
+    }
+    let first = Node::start(serve(homes[0].path(), &[]));
+    expect(201, first.wait_ready().send(Request::put(b"key", "old")));
+    match earlier {
+        Earlier::Backup => _ = succeeds(&["backup", &data, "--to", &saved]),
+        Earlier::Snapshot => {
+            first.signal(Signal::STOP);
+            snapshot();
+            first.signal(Signal::CONT);
+        }
+        Earlier::SnapshotBeforeFirstStart => {}
+    }
     let ticket = operate(&first, &["invite"]).0;
     let _others = [1, 2].map(|number| first_start(homes[number].path(), &["--join", &ticket]));
     first.wait_for_members(&["node1", "node2", "node3"]);
     apply(&first, &[]);
-    assert_eq!(first.send(Request::put(b"key", "new")).status, 204);
+    expect(204, first.send(Request::put(b"key", "new")));
+    let token = succeeds(&["token", "create", "--role", "read", "--url", &first.url()]);
     drop(first);
-    succeeds(&["restore", &backup, "--to", &data, "--force"]);
-    let restored = Node::start(serve(homes[0].path(), &[]));
-    let read = wait_for("a value", || Some(restored.send(Request::get(b"key"))).filter(|read| read.status != 503));
-    assert_eq!(read.body, "new");
+    if earlier == Earlier::Backup {
+        succeeds(&["restore", &saved, "--to", &data, "--force"]);
+    } else {
+        fs::remove_dir_all(&data).unwrap();
+        fs::rename(&saved, &data).unwrap();
+    }
+
+    let node = Node::start(serve(homes[0].path(), &[]));
+    node.url();
+    let admin_token = fs::read_to_string(Path::new(&data).join("admin-token")).unwrap();
+    let get = Request::raw(Method::GET, "/kv/key");
+    let with = |token: &str| with_header(get.clone(), "authorization", &format!("Bearer {}", token.trim()));
+    for (request, status) in [(with(&admin_token), 200), (get.clone(), 401), (with(&token), 200)] {
+        let response = wait_for("a result", || Some(node.send(request.clone())).filter(|read| read.status != 503));
+        let body = expect(status, response).body;
+        assert!(status != 200 || body == "new", "{body:?}");
+    }
+}
+
+#[test]
+fn node_restored_from_when_it_was_alone_returns_no_old_value() {
+    check_return_to(Earlier::Backup);
+}
+
+#[test]
+fn node_reverted_to_when_it_was_alone_returns_no_old_value() {
+    check_return_to(Earlier::Snapshot);
+}
+
+#[test]
+fn node_reverted_to_before_its_first_start_misses_no_key() {
+    check_return_to(Earlier::SnapshotBeforeFirstStart);
 }
 
 #[test]
 fn changed_peer_address_is_kept_at_the_next_start() {
     let home = tempfile::tempdir().unwrap();
-    first_start(home.path(), &["--cluster-partitions", "8"]).wait_ready();
+    found(home.path(), &["--cluster-partitions", "8"]).wait_ready();
     let peer = |node: &Node| {
         node.wait_ready().wait_for_members(&["node1"]);
         node.get_json("/cluster")["members"][0]["addresses"]["peer"].clone()

@@ -151,7 +151,7 @@ fn node_backup_and_restore_notice_a_missing_file() {
     let cluster = Cluster::init(&[("a", free_port_pair())]);
     let [data, backup, target] = ["founder", "backup", "target"].map(|name| cluster.path(name));
     cluster
-        .serve_in(&data, free_port_pair(), &["--cluster-partitions", "2", "--storage-segment-bytes", "1MiB"])
+        .found_in(&data, free_port_pair(), &["--cluster-partitions", "2", "--storage-segment-bytes", "1MiB"])
         .wait_ready();
     let run = |command, from: &Path, to: &Path| dunlin().arg(command).arg(from).arg("--to").arg(to).output().unwrap();
     assert!(run("backup", &data, &backup).status.success());

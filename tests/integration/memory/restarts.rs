@@ -69,7 +69,7 @@ fn rolling_restart_keeps_all_keys_and_full_restart_loses_them() {
 fn created_cluster_remembers_its_mode_and_passes_it_on() {
     let (home, port) = (Cluster::init(&[("a", free_port_pair())]), free_port_pair());
     let directory = home.path("founder");
-    let founder = home.serve_in(&directory, port, &["--memory", "--cluster-partitions", "8"]);
+    let founder = home.found_in(&directory, port, &["--memory", "--cluster-partitions", "8"]);
     expect(200, make_strong(founder.wait_ready(), "strong/"));
     let before = revision(&put(&founder, "strong/a", "1"));
     drop(founder);

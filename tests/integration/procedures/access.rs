@@ -198,6 +198,70 @@ fn revocation_is_acknowledged_only_once_it_survives_a_lost_disk() {
     }
 }
 
+/// Revokes a token so that the revocation is only in the node's `policy-changes.json`, and returns the token.
+fn revoke_outside_snapshot(cluster: &Cluster, admin: &Admin) -> String {
+    let create = || {
+        let request = Request::raw(Method::POST, "/admin/tokens").json(&json!({"grants": [{"role": "read"}]}));
+        expect(201, admin.send(request)).json().unwrap()["token"].as_str().unwrap().to_owned()
+    };
+    let snapshot = || std::fs::read(cluster.home().join("a/data/policies.json")).unwrap();
+    // A small document has no such file, and some changes rewrite the snapshot.
+    let revoked = Vec::from_iter((0..70).map(|_| create())).into_iter().find(|token| {
+        let before = snapshot();
+        let id = token.split('_').nth(1).unwrap();
+        expect(204, admin.send(Request::raw(Method::DELETE, format!("/admin/tokens/{id}"))));
+        snapshot() == before
+    });
+    revoked.unwrap()
+}
+
+fn remove_both_copies(cluster: &Cluster, file: &str) {
+    for name in [file.to_owned(), format!("{file}.copy")] {
+        std::fs::remove_file(cluster.home().join("a/data").join(name)).unwrap();
+    }
+}
+
+fn read_status(node: &Node, token: &str) -> u16 {
+    node.send(with_header(Request::get(b"k").query("r", "1"), "authorization", &format!("Bearer {token}")))
+        .status
+        .as_u16()
+}
+
+#[test]
+fn lost_policy_changes_come_from_a_peer_and_revive_no_token() {
+    let names = ["a", "b"];
+    let cluster = Cluster::init(&names.map(|name| (name, free_port_pair())));
+    let [a, b] = names.map(|name| Admin::start(&cluster, name));
+    a.node.wait_ready().wait_for_members(&names);
+    let revoked = revoke_outside_snapshot(&cluster, &a);
+    let valid = a.run("token create --role read");
+    drop((a, b));
+    remove_both_copies(&cluster, "policy-changes.json");
+    // The first start must not erase the evidence of the loss.
+    assert_eq!(read_status(&cluster.serve("a", &[]), &revoked), 503);
+    let a = cluster.serve("a", &[]);
+    assert_eq!(read_status(&a, &revoked), 503);
+    let _b = cluster.serve("b", &[]);
+    assert_eq!(wait_for("a decision", || Some(read_status(&a, &revoked)).filter(|status| *status != 503)), 401);
+    assert_eq!(read_status(a.wait_ready(), &valid), 404);
+    wait_for("the file", || cluster.home().join("a/data/policy-changes.json").exists().then_some(()));
+}
+
+#[test]
+fn single_node_without_its_policy_changes_starts_only_without_any_token() {
+    let cluster = Cluster::init(&[("a", free_port_pair())]);
+    let a = Admin::start(&cluster, "a");
+    a.node.wait_ready();
+    let revoked = revoke_outside_snapshot(&cluster, &a);
+    drop(a);
+    remove_both_copies(&cluster, "policy-changes.json");
+    let mut refused = cluster.serve("a", &[]);
+    assert_eq!(wait_for("the node to exit", || refused.exit_status()), Some(2));
+    refused.wait_for_log("delete both copies of policies.json");
+    remove_both_copies(&cluster, "policies.json");
+    assert_eq!(read_status(cluster.serve("a", &[]).wait_ready(), &revoked), 401);
+}
+
 /// Restarts a single node with namespace entries that the API would not create.
 fn restart_with_namespaces(cluster: &Cluster, node: Node, namespaces: &Value) -> Admin {
     drop(node);

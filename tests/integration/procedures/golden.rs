@@ -4,7 +4,7 @@
 //! It writes them with the binary `DUNLIN_BINARY`, or with the current one.
 
 use crate::support::commands::{fails, send, set_namespace, succeeds, write_siblings};
-use crate::support::manual_cluster::{Node, free_port_pair, make_strong, single_node};
+use crate::support::manual_cluster::{Node, create_cluster, free_port_pair, make_strong, single_node};
 use crate::support::process::{dunlin, status_and_last_line, wait_for};
 use crate::support::requests::{expect, keys, revision, with_header};
 use dunlin_client::{Method, Request, Response};
@@ -186,6 +186,7 @@ fn create(golden: &Path) {
     let binary = || env::var_os("DUNLIN_BINARY").map_or_else(dunlin, Command::new);
     let directory = tempfile::tempdir().unwrap();
     let (data, backup) = (directory.path().join("data"), directory.path().join("backup"));
+    create_cluster(serve_command(binary(), &data));
     let mut node = serve(binary(), &data);
     write_sealed_contents(&node);
     for number in 0..DOCUMENTS {

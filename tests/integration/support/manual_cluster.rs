@@ -33,6 +33,13 @@ pub(crate) fn single_node(more: &[&str]) -> (Cluster, Node) {
     (cluster, node)
 }
 
+/// Runs the command `serve` with `--init`.
+#[track_caller]
+pub(crate) fn create_cluster(mut serve: Command) {
+    let output = serve.arg("--init").output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
 /// Makes `prefix` strong, retrying while the nodes are still connecting.
 pub(crate) fn make_strong(node: &Node, prefix: &str) -> Response {
     let request = set_namespace(prefix, &json!({"consistency": "strong"}));
@@ -104,6 +111,12 @@ impl Cluster {
     /// Starts a node without a configuration file, with the data directory `directory` and the peer port `port`.
     pub(crate) fn serve_in(&self, directory: &Path, port: u16, more: &[&str]) -> Node {
         Node::start(self.command_in(directory, port, more))
+    }
+
+    /// Like [`Cluster::serve_in`], but first creates a new one-node cluster there.
+    pub(crate) fn found_in(&self, directory: &Path, port: u16, more: &[&str]) -> Node {
+        create_cluster(self.command_in(directory, port, more));
+        self.serve_in(directory, port, more)
     }
 
     fn command_in(&self, directory: &Path, port: u16, more: &[&str]) -> Command {

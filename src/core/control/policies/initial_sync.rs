@@ -25,6 +25,8 @@ pub(super) struct InitialSync {
     starting: BTreeSet<NodeId>,
     /// A majority of nodes that have lost their policies would conclude that authentication is off.
     has_lost_policies: bool,
+    /// Whether this node's document may lack a revocation that it has acknowledged, and still have the credential.
+    has_lost_changes: bool,
     /// From this time on, a majority is enough.
     grace_ends: Time,
     /// The last document of each sender that has not been merged yet, and the time until which they wait.
@@ -48,6 +50,7 @@ impl InitialSync {
             others,
             starting: BTreeSet::new(),
             has_lost_policies: false,
+            has_lost_changes: false,
             grace_ends: Time::NEVER,
             held: BTreeMap::new(),
             hold_ends: Time::NEVER,
@@ -62,6 +65,15 @@ impl InitialSync {
 
     pub(super) fn has_lost_policies(&self) -> bool {
         self.has_lost_policies
+    }
+
+    pub(super) fn on_lost_changes(&mut self) {
+        self.has_lost_policies = true;
+        self.has_lost_changes = true;
+    }
+
+    pub(super) fn has_lost_changes(&self) -> bool {
+        self.has_lost_changes
     }
 
     /// Replaces the nodes whose responses count.

@@ -171,6 +171,20 @@ impl PolicyReplicator {
         }
     }
 
+    /// Like [`Self::on_lost_policies`], for a node that has kept an older document. It also sends no document until it is
+    /// synced, because a starting peer would count it toward a majority that knows every revocation.
+    pub fn on_lost_changes(&mut self) {
+        if let Some(sync) = &mut self.initial_sync {
+            sync.on_lost_changes();
+        }
+    }
+
+    /// Starts the initial sync of a node that has learned of the other `nodes` only after its start.
+    pub(crate) fn start_initial_sync(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
+        self.initial_sync = InitialSync::with(self.me, nodes);
+        self.next_digest = Time(0);
+    }
+
     /// Merges the entries that take effect with `layout`, at the next input. They have fixed versions, so a node that
     /// does this late overwrites no newer change.
     pub(crate) fn on_layout(&mut self, layout: &Layout) {
@@ -469,6 +483,9 @@ impl PolicyReplicator {
     }
 
     fn send_document(&self, peer: NodeId, effects: &mut Vec<PolicyEffect>) {
+        if self.initial_sync.as_ref().is_some_and(InitialSync::has_lost_changes) {
+            return;
+        }
         let known = Arc::clone(&self.saved);
         let message =
             if self.is_synced() { PolicyMessage::Document(known) } else { PolicyMessage::UnsyncedDocument(known) };

@@ -5,6 +5,7 @@ use crate::replication::PolicyMessage;
 use dunlin_model::base::{NodeId, Now, Random, Time, WallTime};
 use dunlin_model::policy::{Policies, PolicyEdit, PolicyError};
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 
 fn write(request: u64, name: &str, value: Option<&str>) -> PolicyInput {
     PolicyInput::Write { request, edits: vec![(name.into(), value.map(str::to_owned).into())] }
@@ -238,6 +239,25 @@ fn nodes_that_start_together_sync_immediately() {
     let sent = cluster.sent;
     cluster.pass(10);
     assert_eq!(cluster.sent, sent);
+}
+
+#[test]
+fn node_that_has_lost_changes_completes_no_majority() {
+    let mut replicator = PolicyReplicator::new(NodeId(0), Policies::default(), Random::from_seed(1))
+        .with_initial_sync([0, 1, 2].map(NodeId));
+    replicator.on_lost_changes();
+    let mut receive = |from, message| {
+        let mut effects = Vec::new();
+        let now = Now { time: Time(0), wall: WallTime(0) };
+        replicator.handle(now, PolicyInput::Message { from: NodeId(from), message }, &mut effects);
+        effects
+    };
+    let starting = || PolicyMessage::UnsyncedDocument(Arc::default());
+    assert_eq!(receive(1, starting()), []);
+    assert_eq!(receive(1, PolicyMessage::Request), []);
+    assert_eq!(receive(2, starting()), [PolicyEffect::Synced]);
+    let response = PolicyEffect::Send { to: vec![NodeId(1)], message: PolicyMessage::Document(Arc::default()) };
+    assert_eq!(receive(1, PolicyMessage::Request), [response]);
 }
 
 #[test]

@@ -40,7 +40,7 @@ impl Reading {
                     if lowest.is_some_and(|lowest| trailer.generation < *lowest) {
                         *defect = Some(Defect::Outdated);
                     }
-                    let is_usable = defect.is_none() || spec.loss != Loss::Fatal;
+                    let is_usable = defect.is_none() || !matches!(spec.loss, Loss::Fatal | Loss::KeepAsMarker);
                     if is_usable && reading.trailer.as_ref().is_none_or(|best| best.generation < trailer.generation) {
                         reading.value = Some(value);
                         reading.trailer = Some(trailer);

@@ -52,7 +52,8 @@ pub enum Loss {
     FatalUntilDeleted,
     /// The node continues as if the file had never existed.
     Reset,
-    /// The node keeps the corrupt file, because its existence matters more than its contents.
+    /// The node starts, but the loss is itself information, so loading reports it until the file is written again. An
+    /// outdated copy is not usable.
     KeepAsMarker,
 }
 
@@ -78,7 +79,13 @@ pub const POLICIES: FileSpec = row(
      and loses them if it has none",
 );
 /// The changes since a large [`POLICIES`] was written. They can include revocations.
-pub const POLICY_CHANGES: FileSpec = row("policy-changes.json", Mutable, Included, Fatal, RESTORE);
+pub const POLICY_CHANGES: FileSpec = row(
+    "policy-changes.json",
+    Mutable,
+    Included,
+    KeepAsMarker,
+    "The node serves no clients until it has the users, tokens and namespaces of its peers",
+);
 /// The nodes that this node has admitted with tickets.
 pub const USED_TICKETS: FileSpec = row(
     "invitations",
@@ -121,8 +128,6 @@ pub const SECRET_FILES: [&str; 2] = ["secret", "secret-previous"];
 pub const JOINING_FILE: &str = "joining";
 /// Exists while the node is creating a new cluster.
 pub const FOUNDING_FILE: &str = "founding";
-/// Exists while a cluster that the node has created unasked may be a mistake. Names the node that has shown it to be one.
-pub const PROBATION_FILE: &str = "probation";
 /// Locked by the process that uses the directory, from before it creates or joins a cluster.
 pub const PROCESS_LOCK_FILE: &str = "process-lock";
 /// A bearer token that grants admin rights on this node. A new token is generated at each start.
@@ -156,7 +161,6 @@ pub const FILES: &[FileSpec] = &[
     row(SECRET_FILES[1], Plain, Included, Fatal, RESTORE_PLAIN),
     row(JOINING_FILE, Transient, Omitted, Reset, HARMLESS),
     row(FOUNDING_FILE, Transient, Omitted, Reset, HARMLESS),
-    row(PROBATION_FILE, Transient, Omitted, Reset, HARMLESS),
     row(PROCESS_LOCK_FILE, Transient, Omitted, Reset, HARMLESS),
     row(ADMIN_TOKEN_FILE, Transient, Omitted, Reset, HARMLESS),
     row(IN_MEMORY_FILE, Transient, Omitted, Reset, HARMLESS),

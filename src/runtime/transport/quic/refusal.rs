@@ -27,9 +27,6 @@ pub const NO_SUCH_PROTOCOL: u8 = 120;
 /// Returns whether a certificate has caused `error`, and records it if the peer at `address` has refused this node's.
 pub(crate) fn record_refusal(admission: &PeerAdmission, address: &str, error: &ConnectionError) -> bool {
     let Some(cause) = cause_of(error) else { return false };
-    if cause == Cause::OtherCluster {
-        admission.other_cluster.send_replace(address.into());
-    }
     // The verifier has recorded this node's own refusals, except those of other clusters, which are mutual.
     if cause == Cause::OtherCluster || !matches!(error, ConnectionError::TransportError(_)) {
         admission.refusals().record(Refusal::ByPeer(address.into(), cause));
