@@ -13,6 +13,7 @@
 # The argument `tools` only installs these programs, and needs no binary.
 # The recipes suite needs ccache and OpenTofu on the PATH, or micromamba to install them.
 # The languages suite needs Go 1.24 or micromamba, npm, and Debian's packages of a JDK and three libraries, which it installs as root.
+# The clients suite runs one seed of its random programs. DUNLIN_MODEL_SEEDS=0..50 runs more.
 # The crosses suite runs a sample. With DUNLIN_CROSSES=all it takes hours, and needs user namespaces. PYTEST_ADDOPTS='-k export' selects a part.
 # The upgrade suite runs only if named. It needs the binary of the previous release.
 # DUNLIN_BINARY selects the binary (default: target/release/dunlin).

@@ -1,4 +1,4 @@
-"""A TCP proxy for each node, which makes the node appear frozen or dead."""
+"""A TCP proxy for each node, which makes the node appear slow, frozen or dead."""
 
 import asyncio
 import base64
@@ -6,11 +6,45 @@ import json
 import re
 import socket
 import threading
+import time
+from collections.abc import Callable
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from urllib.parse import urlsplit
 
+# As at a real node, a burst of connections must not overflow the queue.
+BACKLOG = 1024
+# The default timeout of a node.
+LATE_SECONDS = 2
 WRITE = re.compile(rb"(PUT|PATCH|DELETE) /(?!kv/companion)|POST /(txn|locks/|uploads/[^ ]*/complete)")
+OVERLOAD = re.compile(rb'(HTTP/1\.1 |"status":)50[34]')
 REQUEST = re.compile(rb"[A-Z]+ /\S* HTTP/1\.1\r\n")
+
+
+@dataclass
+class Trap:
+    """Applies `fault` to the node that gets a write, `before` or `after` the node applies it."""
+
+    fault: str
+    when: str
+    # The number of writes that pass first.
+    skip: int = 0
+    # The time after which a freeze ends by itself.
+    seconds: float | None = None
+    # Runs after the write, before the client notices the fault.
+    action: Callable = lambda: None
+
+
+class RecordingReader(asyncio.StreamReader):
+    """Also records what arrives while nobody reads."""
+
+    def __init__(self, record):
+        super().__init__()
+        self._record = record
+
+    def feed_data(self, data):
+        self._record.extend(data)
+        super().feed_data(data)
 
 
 def is_write(request):
@@ -41,10 +75,16 @@ class Node:
         self._port = self.reservation.getsockname()[1]
         self.url = f"http://127.0.0.1:{self._port}"
         self._server, self._transports, self._running = None, set(), asyncio.Event()
+        # The bytes that the client has sent on each connection.
+        self.received = []
+        # Returns the delay of the next piece of a request or response, in seconds.
+        self.delay = None
 
     async def heal(self):
         self._running.set()
-        self._server = self._server or await asyncio.start_server(self._serve, sock=bound_socket(self._port))
+        loop = asyncio.get_running_loop()
+        if not self._server:
+            self._server = await loop.create_server(self._accept, sock=bound_socket(self._port), backlog=BACKLOG)
 
     async def freeze(self):
         self._running.clear()
@@ -59,11 +99,25 @@ class Node:
         # The sockets close in the next turn of the loop.
         await asyncio.sleep(0)
 
+    async def _spring(self, trap):
+        await getattr(self, trap.fault)()
+        if trap.seconds is not None:
+            asyncio.get_running_loop().call_later(trap.seconds, self._running.set)
+        await self._running.wait()
+
+    def _accept(self):
+        self.received.append(bytearray())
+        return asyncio.StreamReaderProtocol(RecordingReader(self.received[-1]), self._serve)
+
     async def _serve(self, from_client, to_client):
-        from_node, to_node = await asyncio.open_connection("127.0.0.1", self._target)
+        try:
+            from_node, to_node = await asyncio.open_connection("127.0.0.1", self._target)
+        except ConnectionError:
+            to_client.transport.abort()
+            return
         transports = {to_client.transport, to_node.transport}
         self._transports |= transports
-        network, traps, request = self._network, [], bytearray()
+        network, traps, request, forwarded_at = self._network, [], bytearray(), []
 
         async def on_request(data):
             if REQUEST.match(data):
@@ -76,19 +130,26 @@ class Node:
                         await self._running.wait()
             request.extend(data)
             if network.trap and is_write(request):
-                traps.append(network.trap)
-                network.trap = None
-                if traps[0].when == "before":
-                    await self.kill()
+                network.trap.skip -= 1
+                if network.trap.skip < 0:
+                    traps.append(network.trap)
+                    network.trap = None
+                    if traps[0].when == "before":
+                        await self._spring(traps.pop())
+            forwarded_at[:] = [time.monotonic()]
 
-        async def on_response(_):
+        async def on_response(data):
+            is_late = bool(forwarded_at) and time.monotonic() - forwarded_at.pop() > LATE_SECONDS
+            network.overloads += is_late or bool(OVERLOAD.search(data))
             if traps:
                 await asyncio.to_thread(traps[0].action)
-                await self.kill()
+                await self._spring(traps.pop())
 
         async def copy(reader, writer, inspect):
             with suppress(ConnectionError):
                 while self._server and (data := await reader.read(1 << 16)):
+                    if self.delay:
+                        await asyncio.sleep(self.delay())
                     await self._running.wait()
                     await inspect(data)
                     if writer.is_closing():
@@ -101,15 +162,18 @@ class Node:
 
 
 class Network:
-    """`trap` kills the node that gets the next write. `requests` has the head of each request.
+    """`trap` is the `Trap` that waits for a write, if any. `requests` has the head of each request.
 
-    `marked` is the first node that gets a request which matches the step `mark`.
+    `marked` is the first node that gets a request which matches the step `mark`. `overloads` counts the
+    responses that show a node itself to be overloaded, as on a busy machine.
     """
 
     def __init__(self, loop, urls):
         self._loop, self.trap, self.requests = loop, None, []
         self.mark = self.marked = None
+        self.overloads = 0
         self.nodes = [Node(self, url) for url in urls]
+        self.urls = [node.url for node in self.nodes]
 
     def apply(self, fault, numbers=None):
         for number, node in enumerate(self.nodes, start=1):

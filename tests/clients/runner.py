@@ -1,10 +1,16 @@
-"""Runs the calls of the scenarios with `Client` or `AsyncClient`. See README.md."""
+"""Runs the calls of the tests with `Client` or `AsyncClient`. See README.md."""
 
 import asyncio
+import contextvars
+import gc
 import inspect
+import itertools
 import json
 import signal
 import sys
+import time
+import traceback
+import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
 
 from dunlin import AsyncClient, Client, Condition, Entry, Get, errors
@@ -12,6 +18,8 @@ from dunlin import AsyncClient, Client, Condition, Entry, Get, errors
 IS_ASYNC = sys.argv[1] == "async"
 ERRORS = {errors.Unavailable: "unavailable"}
 CONDITIONS = {"absent": Condition.ABSENT, "present": Condition.PRESENT}
+TTL_SECONDS = 600
+CLOCK = itertools.count()
 
 
 async def done(result):
@@ -30,6 +38,12 @@ class Runner:
         if self.events:
             await done(self.events.aclose() if IS_ASYNC else self.events.close())
         await done(self.db.close())
+        self.db = self.events = None
+
+    async def memory(self):
+        tracemalloc.start()
+        gc.collect()
+        return tracemalloc.get_traced_memory()[0]
 
     async def get(self, key):
         entry = await done(self.db.get(key))
@@ -44,8 +58,25 @@ class Runner:
     async def patch(self, key, patch):
         return (await done(self.db.patch(key, patch))).json()
 
-    async def increment(self, key):
-        return await done(self.db.increment(key))
+    async def increment(self, key, by=1):
+        return await done(self.db.increment(key, by))
+
+    async def update(self, key, by):
+        await done(self.db.update(key, lambda siblings: str(sum(int(each.text) for each in siblings) + by)))
+
+    async def touch(self, key):
+        await done(self.db.touch(key, TTL_SECONDS))
+
+    async def peek(self, key):
+        events = self.db.watch(key, initial=True)
+        await done(anext(events) if IS_ASYNC else next(events))
+
+    async def with_lock(self, key):
+        if IS_ASYNC:
+            async with self.db.lock(key, ttl=TTL_SECONDS):
+                return
+        with self.db.lock(key, ttl=TTL_SECONDS):
+            return
 
     async def count(self, prefix, where=()):
         return await done(self.db.count(prefix, where=where))
@@ -58,8 +89,9 @@ class Runner:
         self.events = self.db.watch(prefix, initial=True)
 
     async def lock(self, key):
-        block = self.db.lock(key, ttl=600)
-        await done(block.__aenter__() if IS_ASYNC else block.__enter__())
+        block = self.db.lock(key, ttl=TTL_SECONDS)
+        # A new task or context is a new caller, which waits for a lock that an earlier call holds.
+        await done(block.__aenter__() if IS_ASYNC else contextvars.Context().run(block.__enter__))
         self.held = block
 
     async def unlock(self):
@@ -68,9 +100,32 @@ class Runner:
     async def next_event(self):
         return (await anext(self.events) if IS_ASYNC else next(self.events)).type
 
-    async def call(self, op, deadline_ms=None, **arguments):
+    async def execute(self, times, op, own_client=None, **arguments):
+        # `wait_for` may start this coroutine in a later turn of the loop.
+        times["started"] = next(CLOCK)
+        if own_client is None:
+            return await getattr(self, op)(**arguments)
+        own = Runner()
+        await own.connect(arguments.pop("urls"))
         try:
-            work = getattr(self, op)(**arguments)
+            return await getattr(own, op)(**arguments)
+        finally:
+            if own_client == "closed":
+                await own.close()
+
+    async def call(self, after_ms=0, own_loop=None, **fields):
+        if after_ms:
+            await done((asyncio.sleep if IS_ASYNC else time.sleep)(after_ms / 1000))
+        if own_loop and IS_ASYNC:
+            run = asyncio.run if own_loop == "run" else run_and_close
+            with ThreadPoolExecutor(1) as thread:
+                return await asyncio.wrap_future(thread.submit(run, self.call(**fields)))
+        times = {"started": next(CLOCK)}
+        return {**await self.result(times, **fields), **times, "ended": next(CLOCK)}
+
+    async def result(self, times, deadline_ms=None, **fields):
+        try:
+            work = self.execute(times, **fields)
             if deadline_ms is None:
                 return {"value": await work}
             if IS_ASYNC:
@@ -85,6 +140,17 @@ class Runner:
             return {"error": code, "message": str(error)}
         except (TimeoutError, asyncio.TimeoutError):
             return {"error": "deadline"}
+        except Exception:
+            return {"error": "unexpected", "message": traceback.format_exc()}
+
+
+def run_and_close(coroutine):
+    """Unlike `asyncio.run`, this neither cancels the remaining tasks nor closes the generators."""
+    loop = asyncio.new_event_loop()
+    try:
+        return loop.run_until_complete(coroutine)
+    finally:
+        loop.close()
 
 
 def run_blocking(runner, call):
@@ -92,6 +158,18 @@ def run_blocking(runner, call):
         runner.call(**call).send(None)
     except StopIteration as stop:
         return stop.value
+
+
+def run_in_threads(runner, calls):
+    """A signal interrupts only the main thread, so only the first call with a deadline keeps it."""
+    main_call = next((call for call in calls if call.get("deadline_ms")), calls[0])
+    with ThreadPoolExecutor(len(calls)) as pool:
+        futures = [
+            None if call is main_call else pool.submit(run_blocking, runner, {**call, "deadline_ms": None})
+            for call in calls
+        ]
+        main_result = run_blocking(runner, main_call)
+        return [future.result() if future else main_result for future in futures]
 
 
 def time_out(number, frame):
@@ -105,11 +183,8 @@ async def main():
         calls = json.loads(line)
         if IS_ASYNC:
             results = await asyncio.gather(*(runner.call(**call) for call in calls))
-        elif len(calls) == 1:
-            results = [run_blocking(runner, calls[0])]
         else:
-            with ThreadPoolExecutor(len(calls)) as pool:
-                results = list(pool.map(lambda call: run_blocking(runner, call), calls))
+            results = run_in_threads(runner, calls)
         print(json.dumps(results), flush=True)
 
 

@@ -3,56 +3,30 @@
 import json
 import os
 import re
-import subprocess
-import sys
 import uuid
-from collections import namedtuple
 from functools import partial
 from pathlib import Path
 
 import httpx
 import pytest
-from dev_cluster import TIMEOUT_SECONDS, dev_cluster
+from dev_cluster import TIMEOUT_SECONDS
 
-from faulty_proxy import faulty_network
+from faulty_proxy import Trap, faulty_network
+from runners import COMMANDS, start_runner
 
 HERE = Path(__file__).parent
 SCENARIOS = json.loads((HERE / "scenarios.json").read_text())
-RUNNERS = {
-    "python": [sys.executable, HERE / "runner.py", "sync"],
-    "asyncio": [sys.executable, HERE / "runner.py", "async"],
-    "typescript": ["node", HERE / "runner.mjs"],
-    "rust": [os.environ["DUNLIN_SCENARIO_RUNNER"]],
-}
 # The Rust client has no method for batches, and threads of the blocking Python client share none.
 MISSING = {"rust": {"batch_get"}, "python": {"combining"}}
 COMPANION_OPS = {"get": {"op": "get"}, "put": {"op": "put", "value": "v"}, "delete": {"op": "put", "value": "v"}}
 # Each of the three nodes gets two, in whatever order the client chooses them.
 COMPANIONS = 6
-DESCRIPTORS = 1024
-
-Trap = namedtuple("Trap", ["when", "action"])
 
 
-@pytest.fixture(scope="session")
-def cluster():
-    with dev_cluster() as cluster:
-        yield cluster
-
-
-@pytest.fixture(scope="session", params=RUNNERS)
+@pytest.fixture(scope="session", params=COMMANDS)
 def runner(request):
-    """Returns a function that sends a command to the runner, and returns its results."""
-    command = ["sh", "-c", f'ulimit -n {DESCRIPTORS} && exec "$@"', "sh", *RUNNERS[request.param]]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
-
-        def send(*calls):
-            print(json.dumps(calls), file=process.stdin, flush=True)
-            return json.loads(process.stdout.readline())
-
-        send.missing = MISSING.get(request.param, set()) | ({"time"} if "DUNLIN_QUICK" in os.environ else set())
-        yield send
-        process.kill()
+    with start_runner(request.param) as runner:
+        yield runner
 
 
 def store(cluster, puts):
@@ -94,15 +68,18 @@ def modes(steps):
 def test_scenario(cluster, runner, name, mode):
     steps = json.loads(json.dumps(SCENARIOS[name]).replace("{id}", uuid.uuid4().hex))
     needs = {step["call"]["op"] if "call" in step else step.get("needs") for step in steps}
-    if runner.missing & (needs | {"combining"} if mode == "combined" else needs):
+    missing = MISSING.get(runner.name, set()) | ({"time"} if "DUNLIN_QUICK" in os.environ else set())
+    if missing & (needs | {"combining"} if mode == "combined" else needs):
         pytest.skip("the client or this run lacks something that the scenario needs")
     with faulty_network(cluster.urls) as network:
-        assert runner({"op": "connect", "urls": [node.url for node in network.nodes]}) == [{"value": None}]
+        runner.connect(network.urls)
         for step in steps:
             if "call" in step:
                 check_calls(runner, step, mode)
             elif "kill_at_write" in step:
-                network.trap = Trap(step["kill_at_write"], partial(store, cluster, step.get("store", [])))
+                network.trap = Trap(
+                    "kill", step["kill_at_write"], action=partial(store, cluster, step.get("store", []))
+                )
             elif "store" in step:
                 store(cluster, step["store"])
             elif "mark" in step:
