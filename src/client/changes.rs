@@ -1,8 +1,9 @@
 //! Reads the history of a namespace page by page, and continues at another node after a failure.
 
-use super::cluster::{Cluster, RetryPolicy};
+use super::cluster::Cluster;
 use super::request::Request;
 use super::request_error::{Problem, RequestError};
+use super::retry::RetryPolicy;
 use bytes::Bytes;
 use dunlin_api::{Change, ChangeCursor, ChangePage, Timestamp};
 use dunlin_model::base::WallTime;

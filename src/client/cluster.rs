@@ -5,32 +5,32 @@ use super::cluster_map::{ClusterMap, Failure};
 use super::combiner::Combiner;
 use super::connection::{BODY_BYTES_PER_SECOND, Client, ClientError, ResponseBody};
 use super::delete_prefix::delete_prefix;
+use super::key_order::{Access, KeyOrder, Turn};
 use super::large::Upload;
 use super::operation::{increment, only_result, sum, touch};
 use super::query::{Found, Query, QueryPage};
 use super::read_result::ReadResult;
 use super::request::{Request, Response};
-use super::request_error::{Problem, RequestError};
-use super::request_limit::RequestLimit;
-use super::retry::{AutomaticKeys, InDoubt, RetryState, Step};
+use super::request_error::RequestError;
+use super::request_limit::{Admission, CallKind, RequestLimit};
+use super::retry::{AutomaticKeys, InDoubt, RetryPolicy, RetryState, Step};
 use super::security::Security;
+use super::strong::HeldLocks;
 use super::strong_keys::StrongKeys;
+use super::task;
+use super::update::update;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use dunlin_api::{
-    BatchOperation, Role, SIBLINGS_JSON, ScopedToken, ScopedTokenRequest, Siblings, TimeToLive, Txn, TxnResults,
-};
+use dunlin_api::{Role, ScopedToken, ScopedTokenRequest, TimeToLive, Txn, TxnResults};
 use dunlin_model::base::ClusterId;
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
-use hyper::header::ACCEPT;
 use hyper::{Method, StatusCode};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// Backoff after every node has failed once. It doubles with each round. A longer `Retry-After` takes precedence.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+pub(super) const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Upper bound of the backoff, so that a restarted node gets traffic again soon.
 pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(1);
@@ -38,7 +38,13 @@ pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// A client for a whole cluster.
 ///
 /// It discovers the nodes, sends each request to a replica of the key, and fails over to other nodes. A failed node is
-/// tried last until it passes a background probe. Cloning is cheap, and clones share connections. Requires a Tokio runtime.
+/// tried last until it passes a background probe. Cloning is cheap, and clones share connections. Requires a Tokio runtime
+/// that keeps running between calls.
+///
+/// The calls of a client and its clones on one key take effect in the order in which their futures are first polled.
+/// Consecutive reads overlap, and so do consecutive increments. If the future of a write is dropped after its request was
+/// sent, the next call waits for the end of that attempt. Only a write with an unknown outcome can take effect after later
+/// calls. Batches, queries, transactions and locks are outside this order.
 ///
 /// It runs at most 64 calls at a time, besides streams, long polls and locks. Further calls wait. Beyond 64 waiters for
 /// locks, the others poll and have no place in the queue. Concurrent calls of `get`, `put` and `delete` share batches.
@@ -64,18 +70,9 @@ pub struct Cluster {
     retry: RetryPolicy,
     /// The URL of a node that is tried first, even if it has failed.
     preferred: Option<Arc<str>>,
-}
-
-/// Timeouts and retry behavior of a [`Cluster`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RetryPolicy {
-    /// Timeout for one attempt on one node (default 3 s). It should exceed the request's server-side `timeout` (default
-    /// 2 s), so that the client receives the node's more precise error.
-    pub attempt_timeout: Duration,
-    /// No new attempt starts once this much time has passed since the first (default 10 s).
-    pub retry_for: Duration,
-    /// How to handle a write whose outcome is unknown.
-    pub in_doubt: InDoubt,
+    order: Arc<KeyOrder>,
+    /// Is set in the client that sends the requests of one running call. They do not wait again.
+    admission: Option<Arc<Admission>>,
 }
 
 #[derive(Debug)]
@@ -88,14 +85,7 @@ struct Shared {
     strong_keys: StrongKeys,
     requests: RequestLimit,
     combiner: Arc<Combiner>,
-}
-
-impl Default for RetryPolicy {
-    fn default() -> Self {
-        let attempt_timeout = Duration::from_secs(3);
-        let retry_for = Duration::from_secs(10);
-        RetryPolicy { attempt_timeout, retry_for, in_doubt: InDoubt::default() }
-    }
+    held_locks: HeldLocks,
 }
 
 impl Cluster {
@@ -126,8 +116,9 @@ impl Cluster {
             strong_keys: StrongKeys::default(),
             requests: RequestLimit::new(),
             combiner: Combiner::new(),
+            held_locks: HeldLocks::default(),
         });
-        Ok(Cluster { shared, retry: RetryPolicy::default(), preferred: None })
+        Ok(Cluster { shared, retry: RetryPolicy::default(), preferred: None, order: Arc::default(), admission: None })
     }
 
     /// Returns the URLs of the nodes that this client has discovered.
@@ -151,6 +142,11 @@ impl Cluster {
         Cluster { preferred: Some(self.shared.map().client().url(node).into()), ..self.clone() }
     }
 
+    /// Returns a client whose calls are ordered only among themselves.
+    pub(super) fn with_own_order(self) -> Cluster {
+        Cluster { order: Arc::default(), ..self }
+    }
+
     /// Returns the id of the cluster, or `None` if it was not given and no node has reported it yet.
     pub fn id(&self) -> Option<ClusterId> {
         self.shared.seeds.cluster_id()
@@ -169,12 +165,17 @@ impl Cluster {
 
     /// Writes a value, replacing the key's current values.
     pub async fn put(&self, key: &[u8], value: impl Into<Bytes>) -> Result<(), RequestError> {
-        let request = Request::put(key, value).combinable();
-        // The value is too large for an idempotency key, but an upload applies once too.
-        if request.body.len() > MAX_INLINE_VALUE_BYTES && self.shared.strong_keys.includes(self, key).await? {
-            return Box::pin(Upload::put(self, key, request.body)).await;
-        }
-        self.send(request).await.map(drop)
+        let put = |cluster: Cluster, request: Request| async move {
+            let key = request.key.clone().unwrap_or_default();
+            // The value is too large for an idempotency key, but an upload applies once too.
+            if request.body.len() > MAX_INLINE_VALUE_BYTES
+                && cluster.shared.strong_keys.includes(&cluster, &key).await?
+            {
+                return Box::pin(Upload::put(&cluster, &key, request.body)).await;
+            }
+            cluster.send_admitted(request).await.map(drop)
+        };
+        self.call(Request::put(key, value).combinable(), CallKind::Limited, put).await
     }
 
     /// Writes a value under `prefix` and a UUIDv7, which sorts by time, and returns the key. A write with an unknown
@@ -267,7 +268,7 @@ impl Cluster {
         parameters: &[(&str, &str)],
         idempotency_key: Option<&str>,
     ) -> Result<i64, RequestError> {
-        let request = self.request_for(key, increment(key, field, by, ttl), idempotency_key);
+        let request = Request::txn(increment(key, field, by, ttl), key, idempotency_key);
         let request = request.queries(parameters.iter().copied());
         let once = self.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Report, ..self.retry });
         sum(only_result(once.send_txn(request).await?.results)?)
@@ -286,7 +287,7 @@ impl Cluster {
         ttl: impl Into<TimeToLive>,
         idempotency_key: Option<&str>,
     ) -> Result<(), RequestError> {
-        let request = self.request_for(key, touch(key, ttl), idempotency_key);
+        let request = Request::txn(touch(key, ttl), key, idempotency_key);
         only_result(self.send_txn(request).await?.results).map(drop)
     }
 
@@ -318,24 +319,14 @@ impl Cluster {
         Ok(cluster.send(Request::raw(Method::POST, "/auth/scoped-tokens").json(body)).await?.parse()?)
     }
 
-    /// Returns a one-shot transaction with one write of `key`.
-    fn request_for(&self, key: &[u8], operation: BatchOperation, idempotency_key: Option<&str>) -> Request {
-        let request = Request::raw(Method::POST, "/txn").json(&Txn { then: vec![operation], ..Txn::default() });
-        let request = Request { key: Some(Bytes::copy_from_slice(key)), ..request };
-        match idempotency_key {
-            Some(idempotency_key) => request.idempotency_key(idempotency_key),
-            None => self.shared.automatic_keys.add_to(request),
-        }
-    }
-
     /// Runs a transaction that is repeated only with an automatic idempotency key.
     pub(super) async fn execute_once(&self, txn: &Txn) -> Result<TxnResults, RequestError> {
-        let request = self.shared.automatic_keys.add_to(Request::raw(Method::POST, "/txn").json(txn));
+        let request = Request::raw(Method::POST, "/txn").json(txn);
         self.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Report, ..self.retry }).send_txn(request).await
     }
 
     async fn send_txn(&self, request: Request) -> Result<TxnResults, RequestError> {
-        match self.send_unchanged(request).await {
+        match self.send(request).await {
             // The endpoint is missing. Callers would read its error code as the absence of a key.
             Err(RequestError::Refused(problem)) if problem.status == StatusCode::NOT_FOUND => {
                 Err(RequestError::Unavailable(problem.to_string()))
@@ -371,55 +362,16 @@ impl Cluster {
     ///
     /// The change is applied at most once: its write is repeated only with an idempotency key. Fails with the code
     /// `siblings` if the key's siblings exceed one response.
+    ///
+    /// `change` runs in the caller's task, so later calls on the key wait until this future has completed or is dropped.
     pub async fn update<V: Into<Bytes>>(
         &self,
         key: &[u8],
-        mut change: impl FnMut(&[super::Sibling]) -> V,
+        change: impl FnMut(&[super::Sibling]) -> V,
     ) -> Result<(), RequestError> {
         let cluster = self.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Report, ..self.retry });
-        let started = Instant::now();
-        let mut backoff = INITIAL_BACKOFF;
-        loop {
-            match cluster.update_once(key, &mut change).await {
-                Err(RequestError::Refused(Problem { status: StatusCode::PRECONDITION_FAILED, .. }))
-                    if started.elapsed() < self.retry.retry_for => {}
-                result => return result,
-            }
-            tokio::time::sleep(backoff.mul_f64(rand::random())).await;
-            backoff = (2 * backoff).min(MAX_BACKOFF);
-        }
-    }
-
-    async fn update_once<V: Into<Bytes>>(
-        &self,
-        key: &[u8],
-        change: impl FnOnce(&[super::Sibling]) -> V,
-    ) -> Result<(), RequestError> {
-        let response = self.send(Request::get(key)).await?;
-        let mut read = ReadResult::parse(&response)?;
-        if !read.omitted.is_empty() {
-            let detail = format!("the siblings are too large for one response ({} omitted)", read.omitted.len());
-            return Err(RequestError::refused(StatusCode::CONFLICT, "siblings", detail));
-        }
-        if let [only] = read.siblings.as_mut_slice()
-            && !only.headers.is_empty()
-        {
-            // If the key has changed since the first read, the condition of the write fails.
-            only.headers = self.stored_headers(key).await?;
-        }
-        let write = read.replacement(key, change(&read.siblings).into())?;
-        let write = if read.siblings.is_empty() { write } else { write.keep_ttl() };
-        self.send(write).await.map(drop)
-    }
-
-    /// Reads the stored headers of the newest value as JSON, because nodes and proxies add to the headers of a response.
-    async fn stored_headers(&self, key: &[u8]) -> Result<BTreeMap<String, String>, RequestError> {
-        let response = self.send(Request::get(key).query("resolve", "newest").header(ACCEPT, SIBLINGS_JSON)).await?;
-        if response.status == StatusCode::NOT_FOUND {
-            return Ok(BTreeMap::new());
-        }
-        let Siblings { siblings, .. } = response.parse()?;
-        Ok(siblings.into_iter().next().and_then(|newest| newest.headers).unwrap_or_default())
+        let turn = self.order.push(Bytes::copy_from_slice(key), Access::Write);
+        update(&cluster.admitted(Some(turn), CallKind::Limited).await?, key, change).await
     }
 
     /// Sends a request, trying near nodes first, and among those the key's primaries. A write tries the primaries in
@@ -430,46 +382,74 @@ impl Cluster {
     /// [idempotency key](Request::idempotency_key). Where the cluster accepts it, one is added to a `POST /txn` that writes,
     /// to a patch, and under [`InDoubt::Report`] to a put or delete that has a condition or a strong key.
     pub async fn send(&self, request: Request) -> Result<Response, RequestError> {
+        let kind = if request.is_of_waiter() { CallKind::Waiter } else { CallKind::Limited };
+        self.call(request, kind, Cluster::send_admitted).await
+    }
+
+    /// Like [`Cluster::send`], but leaves the body of a 2xx response unread, as [`Client::open`] does.
+    pub async fn open(&self, request: Request) -> Result<(Response, ResponseBody), RequestError> {
+        let kind = if request.is_of_waiter() { CallKind::Waiter } else { CallKind::Stream };
+        let attempt = |client: Arc<Client>, request, timeout| async move { client.open_within(request, timeout).await };
+        self.call(request, kind, move |cluster, request| async move { cluster.fail_over(request, attempt).await }).await
+    }
+
+    /// Queues a call, and runs it with an [admitted](Self::admitted) client.
+    async fn call<T: Send + 'static, F: Future<Output = Result<T, RequestError>> + Send>(
+        &self,
+        request: Request,
+        kind: CallKind,
+        run: impl FnOnce(Cluster, Request) -> F + Send + 'static,
+    ) -> Result<T, RequestError> {
+        let key = request.key.clone().filter(|_| self.admission.is_none());
+        let turn = key.map(|key| self.order.push(key, request.access()));
+        let cluster = self.clone();
+        // The caller may await a later call without polling this one, as the consumer of a buffered stream does.
+        task::join_or_abort(tokio::spawn(async move { run(cluster.admitted(turn, kind).await?, request).await }))
+            .await?
+    }
+
+    /// Waits until a call may run, and returns the client for its requests. Each of them chooses its node only then.
+    pub(super) async fn admitted(self, turn: Option<Turn>, kind: CallKind) -> Result<Cluster, RequestError> {
+        if self.admission.is_some() {
+            return Ok(self);
+        }
+        let patience = self.retry.retry_for.max(self.retry.attempt_timeout);
+        let admission =
+            self.shared.requests.admit(turn, kind, patience, || self.shared.map().have_all_failed()).await?;
+        Ok(Cluster { admission: Some(Arc::new(admission)), ..self })
+    }
+
+    async fn send_admitted(self, request: Request) -> Result<Response, RequestError> {
         // A plain write of an eventual key gets no key, which would make it need a majority and a consensus round.
         let needs_key = request.can_have_automatic_key()
             && (self.retry.in_doubt == InDoubt::Report || request.patches_key())
             && match &request.key {
-                Some(key) => request.is_conditional() || self.shared.strong_keys.includes(self, key).await?,
+                Some(key) => request.is_conditional() || self.shared.strong_keys.includes(&self, key).await?,
                 None => false,
             };
-        let request = if needs_key { request.with_automatic_key() } else { self.automatic_keys().add_to(request) };
-        self.send_unchanged(request).await
+        let request = if needs_key { request.with_automatic_key() } else { self.shared.automatic_keys.add_to(request) };
+        let attempt = |client: Arc<Client>, request: Request, timeout| {
+            let shared = Arc::clone(&self.shared);
+            async move {
+                // A batch has only one idempotency key, so a write with its own could not be repeated without the others.
+                let response = if request.is_combinable && !request.has_idempotency_key() && shared.requests.is_shared()
+                {
+                    Box::pin(shared.combiner.send(&client, request, timeout)).await?
+                } else {
+                    client.send_within(request, timeout).await?
+                };
+                Ok((response, ()))
+            }
+        };
+        self.fail_over(request, attempt).await.map(|(response, ())| response)
     }
 
     pub(super) fn request_limit(&self) -> &RequestLimit {
         &self.shared.requests
     }
 
-    pub(super) fn automatic_keys(&self) -> &AutomaticKeys {
-        &self.shared.automatic_keys
-    }
-
-    pub(super) async fn send_unchanged(&self, request: Request) -> Result<Response, RequestError> {
-        let attempt = |client: Arc<Client>, request: Request, timeout| async move {
-            // A batch has only one idempotency key, so a write with its own could not be repeated without the others.
-            let response =
-                if request.is_combinable && !request.has_idempotency_key() && self.shared.requests.is_shared() {
-                    Box::pin(self.shared.combiner.send(&client, request, timeout)).await?
-                } else {
-                    client.send_within(request, timeout).await?
-                };
-            Ok((response, ()))
-        };
-        let patience = self.retry.retry_for.max(self.retry.attempt_timeout);
-        // A request that waits must not delay the one that ends its wait, and a late renewal would lose a lock.
-        let _permit = if request.is_of_waiter() { None } else { Some(self.shared.requests.admit(patience).await?) };
-        self.fail_over(request, attempt).await.map(|(response, ())| response)
-    }
-
-    /// Like [`Cluster::send`], but leaves the body of a 2xx response unread, as [`Client::open`] does.
-    pub async fn open(&self, request: Request) -> Result<(Response, ResponseBody), RequestError> {
-        let attempt = |client: Arc<Client>, request, timeout| async move { client.open_within(request, timeout).await };
-        self.fail_over(request, attempt).await
+    pub(super) fn held_locks(&self) -> &HeldLocks {
+        &self.shared.held_locks
     }
 
     /// Like [`Cluster::send`], and also returns a client that first tries the node that has responded.
@@ -496,8 +476,29 @@ impl Cluster {
         map.until_frozen(node).await;
     }
 
+    /// Runs an attempt of `request`. If the call is canceled, a write of a key still keeps the later calls on that key
+    /// waiting until the attempt ends, because closing the connection would not stop the node from applying it.
+    async fn run_attempt<T: Send + 'static>(
+        &self,
+        request: &Request,
+        attempt: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, RequestError> {
+        if request.key.is_none() || request.is_read() {
+            return Ok(attempt.await);
+        }
+        let admission = self.admission.clone();
+        task::join(tokio::spawn(async move {
+            let _admission = admission;
+            attempt.await
+        }))
+        .await
+    }
+
     /// Calls `attempt` for one node after another. It returns a response, and a body of type `B` that is still unread.
-    pub(super) async fn fail_over<B, F: Future<Output = Result<(Response, B), ClientError>>>(
+    pub(super) async fn fail_over<
+        B: Send + 'static,
+        F: Future<Output = Result<(Response, B), ClientError>> + Send + 'static,
+    >(
         &self,
         mut request: Request,
         attempt: impl Fn(Arc<Client>, Request, Duration) -> F,
@@ -514,14 +515,15 @@ impl Cluster {
             for node in preferred.into_iter().chain(others) {
                 let sent = attempt(map.client(), request.clone().at(node), self.retry.attempt_timeout);
                 let is_probed = state.is_repeatable() && self.may_take_long(&request);
-                let sent = async {
+                let probed = Arc::clone(&map);
+                let sent = async move {
                     tokio::select! {
                         biased;
                         outcome = sent => outcome,
-                        error = map.until_frozen(node), if is_probed => Err(error),
+                        error = probed.until_frozen(node), if is_probed => Err(error),
                     }
                 };
-                let failed = match map.suspect_if_canceled(node, sent).await {
+                let failed = match map.suspect_if_canceled(node, self.run_attempt(&request, sent)).await? {
                     Ok((response, body)) if state.is_result(&response) => {
                         map.record_success(node);
                         self.shared.requests.record_response();
@@ -541,7 +543,9 @@ impl Cluster {
                 let is_forwarded = failed.is_ok() && request.is_in_transaction() && Some(node) != preferred;
                 let failure = if failed.is_ok() { Failure::ErrorResponse } else { Failure::NoResponse };
                 let step = state.on_failure(failed);
-                if !is_forwarded && !matches!(step, Step::Fail(RequestError::Refused(_))) {
+                if matches!(step, Step::Fail(RequestError::Refused(_))) {
+                    self.shared.requests.record_response();
+                } else if !is_forwarded {
                     map.record_failure(node, failure);
                 }
                 match step {

@@ -171,6 +171,8 @@ impl ClusterMap {
 
     /// Returns all node indexes in the order to try: near nodes first, failed nodes last, and the key's primaries first
     /// among equals. A request that may use `local_quorum` tries all responding nodes of a zone before the next zone.
+    ///
+    /// A silent node comes after those that have responded with an error, which it may have caused.
     pub(super) fn attempt_order(&self, request: &Request) -> Vec<usize> {
         let mut primaries = Vec::new();
         if let Some(placement) = &self.placement {
@@ -187,12 +189,9 @@ impl ClusterMap {
         let is_local = request.has_local_quorum() || self.nodes.iter().any(|node| node.local_quorum_default);
         let rank = |(node, is_silent): (usize, &AtomicBool)| {
             let has_failed = self.has_failed(node);
-            let zone = if is_local {
-                Some((has_failed && is_silent.load(Ordering::Relaxed), self.proximity.zone_rank(node)))
-            } else {
-                None
-            };
-            ((zone, has_failed, self.proximity.distance_rank(node)), node)
+            let is_silent = has_failed && is_silent.load(Ordering::Relaxed);
+            let zone = if is_local { self.proximity.zone_rank(node) } else { 0 };
+            ((is_silent, zone, has_failed, self.proximity.distance_rank(node)), node)
         };
         let mut ranked: Vec<_> = self.is_silent.iter().enumerate().map(rank).collect();
         ranked.sort_unstable();
@@ -273,6 +272,10 @@ impl ClusterMap {
                 });
             }
         }
+    }
+
+    pub(super) fn have_all_failed(&self) -> bool {
+        (0..self.nodes.len()).all(|node| self.has_failed(node))
     }
 
     fn has_failed(&self, node: usize) -> bool {

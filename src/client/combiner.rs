@@ -7,9 +7,10 @@ use dunlin_api::{BatchOperation, BatchResult, BatchResults, bytes_of, header};
 use futures_util::future::join_all;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Method, StatusCode};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+use tokio::runtime::{self, Handle};
 use tokio::sync::{Semaphore, oneshot};
 
 /// A node runs this many operations of a batch at a time, so each starts at once and has its whole timeout.
@@ -24,18 +25,17 @@ const MAX_IN_FLIGHT: usize = 4;
 /// The longest such wait.
 const MAX_WAIT: Duration = Duration::from_millis(2);
 
-/// A batch of reads that takes this long may have a slow key or large values, so each read is also sent alone.
-const LATE: Duration = Duration::from_millis(250);
-
-/// A write cannot be repeated. After a batch that takes this long, writes are sent alone for [`PAUSE`].
+/// A batch that takes this long may have a slow key or large values, so calls are then sent alone for [`PAUSE`]. Its own
+/// calls are not repeated, because that would add load to a node that is only busy.
 const SLOW: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// `None` if the call must be sent alone.
 type Reply = Option<Result<Response, ClientError>>;
 
-/// The calls that can share a request have the same URL and timeout, and all read or all write.
-type Lane = (String, Duration, bool);
+/// The calls that can share a request have the same URL and timeout, and all read or all write. They also have the
+/// same runtime, because that of another call could end before it has sent the batch.
+type Lane = (String, Duration, bool, runtime::Id);
 
 /// The client's limit on concurrent calls also bounds those that wait here.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ pub(super) struct Combiner {
 
 #[derive(Debug, Default)]
 struct State {
-    waiting: BTreeMap<Lane, Vec<(Request, oneshot::Sender<Reply>)>>,
+    waiting: HashMap<Lane, Vec<(Request, oneshot::Sender<Reply>)>>,
     slow_at: Option<Instant>,
 }
 
@@ -63,14 +63,7 @@ impl Combiner {
         timeout: Duration,
     ) -> Result<Response, ClientError> {
         if let Some(reply) = self.join(client, &request, timeout) {
-            let alone = async {
-                tokio::time::sleep(LATE).await;
-                client.send_within(request.clone(), timeout).await
-            };
-            let reply = tokio::select! {
-                reply = reply => reply,
-                outcome = alone, if request.is_read() => return outcome,
-            };
+            let reply = reply.await;
             let url = || client.url(request.node.unwrap_or_default()).to_owned();
             if let Some(outcome) = reply.map_err(|_| ClientError::Broken { url: url(), reason: "shutdown".into() })? {
                 return outcome;
@@ -87,16 +80,13 @@ impl Combiner {
     ) -> Option<oneshot::Receiver<Reply>> {
         let node = request.node.filter(|_| request.body.len() <= MAX_VALUE_BYTES)?;
         let mut state = self.state();
-        if !request.is_read() && state.slow_at.is_some_and(|time| time.elapsed() < PAUSE) {
+        if state.slow_at.is_some_and(|time| time.elapsed() < PAUSE) {
             return None;
         }
-        let lane = (client.url(node).to_owned(), timeout, request.is_read());
+        let lane = (client.url(node).to_owned(), timeout, request.is_read(), Handle::current().id());
+        state.waiting.retain(|_, calls| calls.iter().any(|(_, sender)| !sender.is_closed()));
         let waiting = state.waiting.entry(lane.clone()).or_default();
         waiting.retain(|(_, sender)| !sender.is_closed());
-        // A node would run two writes of one key in sequence.
-        if !request.is_read() && waiting.iter().any(|(other, _)| other.key == request.key) {
-            return None;
-        }
         if waiting.is_empty() {
             tokio::spawn(Arc::clone(self).flush(Arc::clone(client), node, lane));
         }
@@ -110,10 +100,10 @@ impl Combiner {
         let _permit = tokio::time::timeout(MAX_WAIT, self.in_flight.acquire()).await;
         let calls = self.state().waiting.remove(&lane).unwrap_or_default();
         let (requests, senders): (Vec<_>, Vec<_>) = calls.into_iter().filter(|(_, to)| !to.is_closed()).unzip();
-        let (_, timeout, is_read) = lane;
+        let (_, timeout, ..) = lane;
         let started = Instant::now();
         let replies = join_all(requests.chunks(MAX_OPERATIONS).map(|part| batch(&client, node, part, timeout))).await;
-        if !is_read && started.elapsed() > SLOW {
+        if started.elapsed() > SLOW {
             self.state().slow_at = Some(Instant::now());
         }
         for (sender, reply) in senders.into_iter().zip(replies.into_iter().flatten()) {

@@ -1,10 +1,10 @@
 //! Deletes the keys with a prefix, one page of a listing at a time.
 
-use super::cluster::{Cluster, MAX_BACKOFF, RetryPolicy};
+use super::cluster::{Cluster, MAX_BACKOFF};
 use super::operation::{delete_if_present, successful};
 use super::request::{InvalidResponse, Request};
 use super::request_error::{Problem, RequestError};
-use super::retry::InDoubt;
+use super::retry::{InDoubt, RetryPolicy};
 use dunlin_api::{BatchResults, Item, MAX_BATCH_OPERATIONS, Page};
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use futures_util::stream::{FuturesUnordered, StreamExt};

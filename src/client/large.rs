@@ -1,10 +1,10 @@
 //! Transfers of large values with bounded memory: uploads in parts, and downloads that resume after a failure.
 
-use super::cluster::{Cluster, RetryPolicy};
+use super::cluster::Cluster;
 use super::connection::ResponseBody;
 use super::request::{Request, Response, escaped};
 use super::request_error::{Problem, RequestError};
-use super::retry::InDoubt;
+use super::retry::{InDoubt, RetryPolicy};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -59,6 +59,8 @@ pub struct UploadOptions {
 pub struct Upload {
     cluster: Cluster,
     id: String,
+    /// Orders the completion among the calls on this key. A resumed upload does not know its key.
+    key: Option<Bytes>,
 }
 
 /// A value that is read piece by piece. If the connection breaks, the rest comes from another node.
@@ -123,13 +125,13 @@ impl Upload {
         let body = UploadRequest { key: None, key_b64, content_type, ttl, metadata, headers };
         let unnamed = Upload::resume(cluster, "");
         let response = unnamed.cluster.send(adapt(Request::raw(Method::POST, "/uploads").json(&body))).await?;
-        Ok(Upload { id: response.parse::<UploadBegun>()?.id, ..unnamed })
+        Ok(Upload { id: response.parse::<UploadBegun>()?.id, key: Some(Bytes::copy_from_slice(key)), ..unnamed })
     }
 
     /// Returns the upload with this [`id`](Self::id). Sends no request; [`Self::parts`] shows which parts it has.
     pub fn resume(cluster: &Cluster, id: &str) -> Upload {
         let retry = RetryPolicy { in_doubt: InDoubt::Retry, ..cluster.retry_policy() };
-        Upload { cluster: cluster.with_retry_policy(retry), id: id.to_owned() }
+        Upload { cluster: cluster.with_retry_policy(retry), id: id.to_owned(), key: None }
     }
 
     /// Returns the id, which any node accepts.
@@ -171,7 +173,7 @@ impl Upload {
 
     /// Returns the request that [`Self::complete`] sends. However often it is sent, it writes the value at most once.
     pub fn completion(&self) -> Request {
-        self.request(Method::POST, "/complete")
+        Request { key: self.key.clone(), ..self.request(Method::POST, "/complete") }
     }
 
     /// Discards the upload and its parts.

@@ -17,6 +17,7 @@ mod combiner;
 mod connection;
 mod delete_prefix;
 mod identity;
+mod key_order;
 mod large;
 mod operation;
 mod placement;
@@ -30,10 +31,12 @@ mod retry;
 mod security;
 mod strong;
 mod strong_keys;
+mod task;
+mod update;
 mod watch;
 
 pub use changes::{ChangeQuery, Changes, ChangesError, Since};
-pub use cluster::{Cluster, RetryPolicy};
+pub use cluster::Cluster;
 pub use connection::{
     Client, ClientError, FetchError, IDLE_TIMEOUT, MAX_IDLE_PER_NODE, MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT,
     ResponseBody,
@@ -52,7 +55,7 @@ pub use query::{Condition, ConditionError, Found, Listed, Query, QueryPage, skip
 pub use read_result::{OmittedSibling, ReadResult, Sibling};
 pub use request::{InvalidResponse, Request, Response, escaped, key_path};
 pub use request_error::{Problem, RequestError};
-pub use retry::InDoubt;
+pub use retry::{InDoubt, RetryPolicy};
 pub use security::Security;
 pub use strong::{Lock, OneShot, Transaction, TransactionOptions};
 pub use watch::{Watch, WatchEvent, WatchOptions};

@@ -1,5 +1,6 @@
 //! Request and response types.
 
+use super::key_order::Access;
 use bytes::Bytes;
 use dunlin_api::{BatchOperation, GeneratedKey, ProblemDetails, Txn, bytes_of, header};
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
@@ -29,8 +30,10 @@ pub struct Request {
     pub(super) invalid_header: Option<HeaderName>,
     pub(super) body: Bytes,
     pub(super) node: Option<usize>,
-    /// The key to route by, for single-key requests.
+    /// The key to route and order by, for single-key requests.
     pub(super) key: Option<Bytes>,
+    /// Whether the request only increments that key.
+    pub(super) is_increment: bool,
     /// The prefix to route by, for listings and generated keys.
     pub(super) prefix: Bytes,
     /// Whether the client has generated the idempotency key, and omits it if the cluster refuses the header.
@@ -86,6 +89,7 @@ impl Request {
             body: Bytes::new(),
             node: None,
             key: None,
+            is_increment: false,
             prefix: Bytes::new(),
             has_automatic_key: false,
             fails_fast: false,
@@ -119,6 +123,32 @@ impl Request {
     /// Creates a request that writes a value under `prefix` and a UUIDv7. See [`Response::generated_key`].
     pub fn post(prefix: &[u8], value: impl Into<Bytes>) -> Request {
         Self::raw(Method::POST, "/kv").query_bytes("prefix", prefix).body(value).routed_by(prefix)
+    }
+
+    /// Creates a one-shot transaction with one write of `key`.
+    pub(super) fn txn(operation: BatchOperation, key: &[u8], idempotency_key: Option<&str>) -> Request {
+        let request = Self::raw(Method::POST, "/txn").for_operation(&operation, key);
+        let request = request.json(&Txn { then: vec![operation], ..Txn::default() });
+        match idempotency_key {
+            Some(idempotency_key) => request.idempotency_key(idempotency_key),
+            None => request,
+        }
+    }
+
+    /// Declares that the body has only `operation`, which writes `key`.
+    pub(super) fn for_operation(self, operation: &BatchOperation, key: &[u8]) -> Request {
+        let is_increment = matches!(operation, BatchOperation::Increment { .. });
+        Request { key: Some(Bytes::copy_from_slice(key)), is_increment, ..self }
+    }
+
+    pub(super) fn access(&self) -> Access {
+        if self.is_read() {
+            Access::Read
+        } else if self.is_increment {
+            Access::Increment
+        } else {
+            Access::Write
+        }
     }
 
     pub(super) fn routed_by(self, prefix: &[u8]) -> Request {

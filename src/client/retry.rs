@@ -22,6 +22,26 @@ const REFUSAL_TIME: Duration = Duration::from_secs(10);
 /// The number of keys whose refusal is remembered.
 const MAX_REFUSALS: usize = 1024;
 
+/// Timeouts and retry behavior of a [`Cluster`](super::Cluster).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RetryPolicy {
+    /// Timeout for one attempt on one node (default 3 s). It should exceed the request's server-side `timeout` (default
+    /// 2 s), so that the client receives the node's more precise error.
+    pub attempt_timeout: Duration,
+    /// No new attempt starts once this much time has passed since the first (default 10 s).
+    pub retry_for: Duration,
+    /// How to handle a write whose outcome is unknown.
+    pub in_doubt: InDoubt,
+}
+
+impl Default for RetryPolicy {
+    fn default() -> Self {
+        let attempt_timeout = Duration::from_secs(3);
+        let retry_for = Duration::from_secs(10);
+        RetryPolicy { attempt_timeout, retry_for, in_doubt: InDoubt::default() }
+    }
+}
+
 /// How to handle a write whose outcome is unknown, for example after a timeout. A write with an
 /// [idempotency key](Request::idempotency_key) is always repeated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -5,8 +5,8 @@ use super::supervisor::{forward_signals, monotonic_ms};
 use crate::process::block_on::block_on;
 use crate::process::shutdown::Signals;
 use crate::remote::connection::ConnectionArgs;
-use anyhow::{Result, anyhow};
-use dunlin_client::Lock;
+use anyhow::{Result, anyhow, bail};
+use dunlin_client::{Cluster, Lock, Query};
 use dunlin_host::platform::platform;
 use dunlin_host::settings::parse_duration;
 use rustix::process::{Pid, kill_process};
@@ -28,10 +28,14 @@ const MIN_TTL: Duration = Duration::from_secs(1);
 /// The longest TTL. A crashed holder blocks all others for that long.
 const MAX_TTL: Duration = Duration::from_secs(24 * 3600);
 
+/// The holders of the locks under which a command runs, separated by spaces.
+const HOLDERS_VARIABLE: &str = "DUNLIN_LOCK_HOLDERS";
+
 /// Run a command while holding a lock
 ///
 /// Waits until KEY, which must be in a strong namespace, has no value. Then holds and renews it until the command exits.
-/// Waiters get the lock in the order of their arrival. A key that has data cannot be locked.
+/// Waiters get the lock in the order of their arrival. A key that has data cannot be locked. A command that runs
+/// under the lock fails at once if it takes KEY again.
 ///
 /// When the command exits, the lock is lost or this process is killed, all remaining processes of the command get SIGTERM,
 /// and SIGKILL after a tenth of the TTL.
@@ -68,8 +72,8 @@ impl LockCommand {
             signals.next().await;
             anyhow!("interrupted while waiting for the lock")
         };
-        let lock = Lock::acquire_until(&cluster, self.key.as_bytes(), self.ttl, interrupted).await;
-        let lock = lock.map_err(|error| anyhow!("cannot acquire the lock: {error}"))?;
+        let lock =
+            self.acquire(&cluster, interrupted).await.map_err(|error| anyhow!("cannot acquire the lock: {error}"))?;
         let result = self.run_supervisor(&dunlin, &lock, &mut signals).await;
         let result = result.map_err(|error| anyhow!("cannot run the command: {error}"));
         if !matches!(result, Ok(None))
@@ -80,6 +84,19 @@ impl LockCommand {
         result?.ok_or_else(|| anyhow!("the lock was lost, so the command was terminated"))
     }
 
+    async fn acquire(&self, cluster: &Cluster, interrupted: impl Future<Output = anyhow::Error>) -> Result<Lock> {
+        let key = self.key.as_bytes();
+        // Only the cluster can tell whether such a lock is still held, and whether it is one of its own.
+        if let Ok(holders) = std::env::var(HOLDERS_VARIABLE) {
+            let first = cluster.find(&Query::default().prefix(key).limit(1).with_values()).await?;
+            let mut values = first.iter().filter(|found| found.key == key).flat_map(|found| &found.values);
+            if values.any(|value| holders.split_whitespace().any(|holder| value == holder)) {
+                bail!("this command runs under a `dunlin lock` that already holds it, so it would wait forever");
+            }
+        }
+        Lock::acquire_until(cluster, key, self.ttl, interrupted).await
+    }
+
     /// Runs the command until all its processes have ended. Returns `None` if the lock was lost.
     async fn run_supervisor(&self, dunlin: &Path, lock: &Lock, signals: &mut Signals) -> io::Result<Option<ExitCode>> {
         platform().adopt_orphans()?;
@@ -88,10 +105,12 @@ impl LockCommand {
         let receiver = rustix::io::dup(receiver)?;
         // The other half is left for SIGKILL to take effect.
         let grace_ms = (lock.grace_period() / 2).as_millis().to_string();
+        let outer_holders = std::env::var(HOLDERS_VARIABLE).unwrap_or_default();
         let mut child = Command::new(dunlin)
             .args(["supervise", &format!("/dev/fd/{}", receiver.as_raw_fd()), &grace_ms, "--"])
             .args(&self.command)
             .env("DUNLIN_LOCK_REVISION", lock.revision().to_string())
+            .env(HOLDERS_VARIABLE, format!("{} {outer_holders}", lock.holder()))
             .spawn()?;
         let pid = child.id().and_then(|id| Pid::from_raw(id.cast_signed())).ok_or(io::ErrorKind::NotFound)?;
         // This fails only if the supervisor has already exited.

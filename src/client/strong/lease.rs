@@ -3,6 +3,7 @@
 use crate::operation::base64;
 use crate::request::Request;
 use crate::request_error::Problem;
+use crate::request_limit::CallKind;
 use crate::{Cluster, InDoubt, RequestError, RetryPolicy};
 use dunlin_api::{AcquireLock, LockLease, ReleaseLock, RenewLock};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -51,6 +52,10 @@ impl Holder {
         Holder { cluster, key: key.into(), name: format!("{:032x}", rand::random::<u128>()), ttl }
     }
 
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
     /// Waits for the lock. After a failure, the holder can still have the lock or a place in its queue.
     pub(super) async fn acquire(&self) -> Result<Lease, RequestError> {
         let policy = self.cluster.retry_policy();
@@ -61,8 +66,8 @@ impl Holder {
         let mut place = None;
         loop {
             place = place.or_else(|| limit.try_wait());
-            let poll =
-                if place.is_some() { None } else { Some(limit.admit(policy.retry_for.max(attempt_timeout)).await?) };
+            let kind = if place.is_some() { CallKind::Waiter } else { CallKind::Limited };
+            let admitted = cluster.clone().admitted(None, kind).await?;
             let body = AcquireLock {
                 key: None,
                 key_b64: base64(&self.key),
@@ -73,8 +78,8 @@ impl Holder {
             };
             let sent_at = Instant::now();
             // For a read, a 409 is a result.
-            let response = cluster.send(request("acquire", &body).read_only()).await?;
-            drop(poll);
+            let response = admitted.send(request("acquire", &body).read_only()).await?;
+            drop(admitted);
             if response.status.is_success() {
                 let lease = Lease::new(response.parse()?, sent_at);
                 // After a slow response, the next request renews the lease.

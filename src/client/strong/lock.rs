@@ -1,5 +1,6 @@
 //! A lock with a lease, on a strong key.
 
+use super::held_locks::{Caller, HeldLock};
 use super::lease::{Holder, Lease};
 use crate::{Cluster, RequestError};
 use std::time::Duration;
@@ -17,6 +18,7 @@ pub struct Lock {
     lease: Lease,
     renewal: JoinHandle<()>,
     deadline: watch::Receiver<Instant>,
+    held: Option<HeldLock>,
 }
 
 impl Lock {
@@ -28,6 +30,10 @@ impl Lock {
     ///
     /// Fails with the code `not_strong` for an eventual key, `wrong_type` for one with data, and if a request does not succeed within the retry time.
     /// Fails with `parameter_invalid` if it has waited for `ttl`, and the key has a lock that never expires.
+    ///
+    /// Fails at once with `parameter_invalid` if the calling task has acquired the lock through this client or a clone, and
+    /// it is still held. The futures of a `join!` or `join_all` can be one task. To let them compete for a lock, spawn them
+    /// or put them in a `FuturesUnordered`.
     pub async fn acquire(cluster: &Cluster, key: &[u8], ttl: Duration) -> Result<Lock, RequestError> {
         Self::acquire_until(cluster, key, ttl, std::future::pending()).await
     }
@@ -42,6 +48,11 @@ impl Lock {
         if ttl < Duration::from_millis(1) {
             return Err(RequestError::invalid_argument("the ttl of a lock must be at least 1 ms").into());
         }
+        let caller = Caller::current().await;
+        if cluster.held_locks().is_held_by(key, &caller) {
+            let reason = "this task already holds the lock, so it would wait for itself forever";
+            return Err(RequestError::invalid_argument(reason).into());
+        }
         let holder = Holder::new(cluster, key, ttl);
         let result = tokio::select! {
             lease = holder.acquire() => lease.map_err(E::from),
@@ -53,13 +64,19 @@ impl Lock {
         let lease = result?;
         let (sender, deadline) = watch::channel(lease.deadline);
         let renewal = tokio::spawn(holder.clone().keep(lease, sender));
-        Ok(Lock { holder, lease, renewal, deadline })
+        let held = Some(cluster.held_locks().insert(key, caller, deadline.clone()));
+        Ok(Lock { holder, lease, renewal, deadline, held })
     }
 
     /// Returns the fencing token. It is higher than that of every earlier holder, and is the revision of the key for as
     /// long as the lock is held.
     pub fn revision(&self) -> u64 {
         self.lease.revision
+    }
+
+    /// Returns the random text that identifies this holder. A listing shows it as the value of the key.
+    pub fn holder(&self) -> &str {
+        self.holder.name()
     }
 
     /// Completes once the key was deleted, or could not be renewed. In the last case, no other client can
@@ -80,7 +97,8 @@ impl Lock {
     }
 
     /// Releases the lock, unless another client holds it by now. After an error, it expires.
-    pub async fn release(self) -> Result<(), RequestError> {
+    pub async fn release(mut self) -> Result<(), RequestError> {
+        drop(self.held.take());
         self.renewal.abort();
         self.holder.release().await
     }

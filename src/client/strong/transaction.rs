@@ -35,6 +35,7 @@ pub struct TransactionOptions {
 }
 
 /// An open transaction. If it is dropped without [`commit`](Self::commit) or [`abort`](Self::abort), it expires.
+/// Its calls on one key are ordered among themselves, like those of a [`Cluster`].
 ///
 /// ```no_run
 /// # async fn example(cluster: dunlin_client::Cluster) -> Result<(), dunlin_client::RequestError> {
@@ -115,7 +116,8 @@ impl Transaction {
             beginning.send_and_prefer(Request::raw(Method::POST, "/transactions").json(&settings)).await?;
         let Begun { id, .. } = begun.parse()?;
         let cluster = cluster.with_retry_policy(policy);
-        let coordinator = coordinator.with_retry_policy(policy);
+        // A call outside the transaction may be waiting for its end.
+        let coordinator = coordinator.with_retry_policy(policy).with_own_order();
         Ok(Transaction {
             cluster,
             coordinator,
@@ -200,17 +202,17 @@ impl Transaction {
 
     /// Like [`Transaction::increment`], with any time to live of the HTTP API, such as `none`.
     pub async fn increment_with(&self, key: &[u8], by: i64, ttl: Option<TimeToLive>) -> Result<i64, RequestError> {
-        operation::sum(self.apply(operation::increment(key, None, by, ttl)).await?)
+        operation::sum(self.apply(key, operation::increment(key, None, by, ttl)).await?)
     }
 
     /// Like [`Cluster::increment_field`], at the commit. It counts as a read of the key.
     pub async fn increment_field(&self, key: &[u8], field: &str, by: i64) -> Result<i64, RequestError> {
-        operation::sum(self.apply(operation::increment(key, Some(field), by, None)).await?)
+        operation::sum(self.apply(key, operation::increment(key, Some(field), by, None)).await?)
     }
 
     /// Like [`Cluster::touch`], at the commit. It counts as a read of the key.
     pub async fn touch(&self, key: &[u8], ttl: impl Into<TimeToLive>) -> Result<(), RequestError> {
-        self.apply(operation::touch(key, ttl)).await.map(drop)
+        self.apply(key, operation::touch(key, ttl)).await.map(drop)
     }
 
     /// Like [`Cluster::find`], including the writes of this transaction. The query's prefix must be within the
@@ -294,8 +296,9 @@ impl Transaction {
         self.cluster.send(Request::raw(Method::DELETE, format!("/transactions/{}", self.id))).await.map(drop)
     }
 
-    async fn apply(&self, operation: BatchOperation) -> Result<BatchResult, RequestError> {
-        let response = self.send(Request::raw(Method::POST, "/batch").json(&json!({"ops": [operation]}))).await?;
+    async fn apply(&self, key: &[u8], operation: BatchOperation) -> Result<BatchResult, RequestError> {
+        let request = Request::raw(Method::POST, "/batch").for_operation(&operation, key);
+        let response = self.send(request.json(&json!({"ops": [operation]}))).await?;
         only_result(response.parse::<BatchResults>()?.results).inspect_err(|error| self.record_failure(error))
     }
 

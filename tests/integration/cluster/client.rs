@@ -69,6 +69,19 @@ fn no_request_fails_when_a_node_is_killed() {
 }
 
 #[test]
+fn frozen_node_affects_only_the_calls_in_flight() {
+    with_cluster(async |cluster, nodes| {
+        let keys = Vec::from_iter((0..500).map(|number| number.to_string()));
+        nodes[0].signal(rustix::process::Signal::STOP);
+        let results = join_all(keys.iter().map(|key| cluster.put(key.as_bytes(), "v"))).await;
+        let errors = Vec::from_iter(results.into_iter().filter_map(Result::err));
+        assert!(errors.iter().all(|error| matches!(error, RequestError::OutcomeUnknown(_))), "{errors:?}");
+        let lost = errors.iter().filter(|error| error.to_string().contains(&nodes[0].url())).count();
+        assert!(lost <= 64, "{lost} calls were sent to the frozen node");
+    });
+}
+
+#[test]
 fn update_merges_concurrent_values() {
     with_cluster(async |cluster, _nodes| {
         assert_eq!(cluster.get(b"cart").await.unwrap().siblings, []);
@@ -105,7 +118,9 @@ fn racing_updates_all_apply_and_keep_the_attributes() {
     runtime().block_on(async {
         let cluster = Cluster::connect([node.url()]).await.unwrap();
         for key in ["eventual", "strong"].map(str::as_bytes) {
-            assert_eq!(join_all((0..5).map(|_| cluster.update(key, add_one))).await, vec![Ok(()); 5]);
+            // The updates of one client would wait for each other.
+            let race = async |_| Cluster::connect([node.url()]).await.unwrap().update(key, add_one).await;
+            assert_eq!(join_all((0..5).map(race)).await, vec![Ok(()); 5]);
             assert_eq!(cluster.get(key).await.unwrap().value().unwrap()[..], [5]);
 
             let mut put = Request::put(key, vec![0]).query("ttl", "1h");

@@ -3,6 +3,7 @@
 mod actor_gc;
 mod backup;
 mod client;
+mod client_queue;
 mod conditions;
 mod conversion;
 mod growth;

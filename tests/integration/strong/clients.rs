@@ -7,6 +7,7 @@ use crate::support::requests::expect;
 use dunlin_client::{Cluster, Lock, Method, Request, RequestError, RetryPolicy, Transaction, TransactionOptions};
 use dunlin_host::platform::{PORTABLE_VARIABLE, platform};
 use futures_util::future::try_join_all;
+use futures_util::stream::{self, StreamExt};
 use rustix::process::{Pid, Signal, kill_process};
 use std::cell::Cell;
 use std::io::{BufRead, BufReader, Write};
@@ -18,8 +19,10 @@ use tokio::sync::Barrier;
 fn clients_and_commands_use_transactions_and_locks() {
     let (_cluster, nodes) = start(&["--consistency", "strong"]);
     runtime().block_on(check_reruns(nodes[0].url()));
+    runtime().block_on(check_second_acquisition(nodes[0].url()));
     check_updates(&nodes[0]);
     check_lock(&nodes[1]);
+    check_nested_locks(&nodes[1]);
     check_waiter_order(&nodes[1]);
     check_process_tree(&nodes[1]);
     check_shell(&nodes[2]);
@@ -52,6 +55,30 @@ async fn check_reruns(url: String) {
         read.value().map(|_| runs).ok_or(RequestError::OutcomeUnknown("caused by an outdated read".into()))
     };
     assert_eq!(Transaction::run(&cluster, &options, audit).await, Ok(2));
+}
+
+async fn check_second_acquisition(url: String) {
+    async fn acquire(cluster: Cluster, key: &[u8]) -> Result<Lock, RequestError> {
+        Lock::acquire(&cluster, key, Duration::from_secs(600)).await
+    }
+    async fn hold(cluster: Cluster) {
+        let lock = acquire(cluster.clone(), b"mine").await.unwrap();
+        let again = tokio::time::timeout(Duration::from_secs(10), acquire(cluster.clone(), b"mine")).await.unwrap();
+        assert!(again.unwrap_err().to_string().contains("already holds the lock"));
+        acquire(cluster, b"mine/other").await.unwrap().release().await.unwrap();
+        lock.release().await.unwrap();
+    }
+    let cluster = Cluster::connect([url]).await.unwrap();
+    hold(cluster.clone()).await;
+    try_join_all([(); 2].map(|()| tokio::spawn(hold(cluster.clone())))).await.unwrap();
+
+    let lock = acquire(cluster.clone(), b"mine").await.unwrap();
+    let mut task = tokio::spawn(hold(cluster.clone()));
+    let mut futures = stream::FuturesUnordered::from_iter([hold(cluster.clone())]);
+    let either = futures_util::future::select(&mut task, futures.next());
+    assert!(tokio::time::timeout(Duration::from_millis(100), either).await.is_err());
+    lock.release().await.unwrap();
+    tokio::join!(task, futures.next()).0.unwrap();
 }
 
 #[test]
@@ -102,6 +129,23 @@ fn lock(node: &Node, ttl: &str, script: &str) -> Command {
     let mut command = dunlin();
     command.args(["lock", "lock", "--url", &node.url(), "--ttl", ttl, "--", "sh", "-c", script]);
     command
+}
+
+fn check_nested_locks(node: &Node) {
+    let run = |script: &str| {
+        let mut command = lock(node, "1h", script);
+        command.env("D", dunlin().get_program()).env("DUNLIN_URL", node.url());
+        let mut process = Process::start(command);
+        (wait_for("the command to end", || process.exit_status()).code(), process.log())
+    };
+    for script in [r#""$D" lock lock -- true"#, r#""$D" lock loc -- "$D" lock lock -- true"#] {
+        let (status, log) = run(script);
+        assert!(status == Some(1) && log.contains("already holds it"), "{log}");
+    }
+    assert_eq!(run(r#""$D" lock loc -- "$D" lock lock2 -- sh -c "exit 7""#).0, Some(7));
+    // The second command waits for a lock that belongs to its sibling, and not to its parent.
+    let siblings = r#""$D" lock loc -- sh -c "echo; sleep 0.3" | { read line; "$D" lock loc -- sh -c "exit 7"; }"#;
+    assert_eq!(run(siblings).0, Some(7));
 }
 
 fn check_lock(node: &Node) {

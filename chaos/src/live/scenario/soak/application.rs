@@ -6,6 +6,7 @@ use super::polling::eventually;
 use crate::live::workload::watchers::random_write;
 use dunlin_client::{Cluster, Lock, Request};
 use dunlin_model::base::Random;
+use futures_util::stream::{FuturesUnordered, TryStreamExt};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -56,6 +57,9 @@ impl Application {
         let mut expiring_random = random.fork();
         let mut large_random = random.fork();
         let mut large_key = None;
+        // In a `FuturesUnordered`, they count as two tasks, which may wait for each other's lock.
+        let lockers =
+            ["first lock", "second lock"].map(|name| self.repeat(name, self.interval, async || self.hold_lock().await));
         tokio::try_join!(
             self.repeat("documents", self.interval, async || eventual.step(client).await),
             self.repeat("strong documents", self.interval, async || strong.step(client).await),
@@ -64,8 +68,7 @@ impl Application {
             self.repeat("large values", LARGE_INTERVAL, async || {
                 self.replace_large(&mut large_key, large_random.u64()).await
             }),
-            self.repeat("first lock", self.interval, async || self.hold_lock().await),
-            self.repeat("second lock", self.interval, async || self.hold_lock().await),
+            FuturesUnordered::from_iter(lockers).try_collect::<Vec<()>>(),
         )?;
         Ok(())
     }
