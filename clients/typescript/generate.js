@@ -18,6 +18,12 @@ const ROOTS = [
 ];
 
 const document = await (await fetch(`${process.argv[2]}/openapi.json`)).json();
+// The document leaves room for later releases. Types with only the known fields and codes let the compiler find typos.
+document.components.schemas.Problem.properties.code = { $ref: "#/components/schemas/Code" };
+for (const schema of Object.values(document.components.schemas)) {
+  if (schema.properties) delete schema.additionalProperties;
+}
+
 const schemas = {};
 const names = new Set(ROOTS);
 for (const name of names) {

@@ -48,7 +48,8 @@ const COMMON_HEADERS: &[ResponseHeader] = &[
         title = "Dunlin",
         description = "A leaderless, Dynamo-style key-value store. Any node accepts any request. \
                        The first user or token turns authentication on, and a client certificate can replace either. \
-                       Every GET also serves HEAD."
+                       Every GET also serves HEAD. Later releases add fields to responses, \
+                       and values to their enums, such as error codes."
     ),
     servers((url = "/")),
     components(schemas(DeletedKey, ProblemDetails, Siblings)),
@@ -113,10 +114,7 @@ pub(crate) fn document(routes: &[Route]) -> Value {
         });
         set(components, "securitySchemes", schemes);
     }
-    // This is the only body in which the client may add fields of its own.
-    if let Some(holder) = document.pointer_mut("/components/schemas/LockHolder") {
-        set(holder, "additionalProperties", json!(true));
-    }
+    open_responses(&mut document);
     document
 }
 
@@ -329,6 +327,71 @@ fn tighten(value: &mut Value) {
         Value::Object(fields) => fields.values_mut().for_each(tighten),
         _ => {}
     }
+}
+
+/// Lets a generated client read the responses of later releases, which may have further fields and enum values. Only the
+/// schemas that occur in no response stay closed.
+fn open_responses(document: &mut Value) {
+    let original = document.clone();
+    let mut in_requests = BTreeSet::new();
+    let mut in_responses = BTreeSet::new();
+    for operation in members(&original, "paths").filter_map(Value::as_object).flat_map(Map::values) {
+        members(operation, "requestBody").for_each(|part| add_references(&original, part, &mut in_requests));
+        members(operation, "responses").for_each(|part| add_references(&original, part, &mut in_responses));
+    }
+    let schemas = document.pointer_mut("/components/schemas").and_then(Value::as_object_mut);
+    for (name, schema) in schemas.into_iter().flatten() {
+        let path = format!("/components/schemas/{name}");
+        // A named enum remains for requests, and as a list of constants.
+        let is_enum = schema.get("enum").is_some();
+        if !is_enum && (in_responses.contains(path.as_str()) || !in_requests.contains(path.as_str())) {
+            open(&original, schema);
+        }
+    }
+}
+
+/// Adds the paths of the components that `value` refers to, directly or through others.
+fn add_references<'a>(document: &'a Value, value: &'a Value, paths: &mut BTreeSet<&'a str>) {
+    if let Some((path, target)) = referenced(document, value)
+        && paths.insert(path)
+    {
+        add_references(document, target, paths);
+    }
+    match value {
+        Value::Array(items) => items.iter().for_each(|item| add_references(document, item, paths)),
+        Value::Object(fields) => fields.values().for_each(|field| add_references(document, field, paths)),
+        _ => {}
+    }
+}
+
+/// Allows further fields in every object schema under `value`, and further values in every enum.
+fn open(document: &Value, value: &mut Value) {
+    let values = referenced(document, value).map_or(&*value, |(_, target)| target).get("enum").cloned();
+    if let Some(values) = values
+        && let Value::Object(fields) = value
+    {
+        fields.retain(|name, _| name != "$ref" && name != "enum");
+        fields.extend([("type".into(), json!("string")), ("x-extensible-enum".into(), values)]);
+    }
+    if value.get("additionalProperties") == Some(&json!(false)) {
+        // This is the default, but the Go generator would refuse unknown fields.
+        set(value, "additionalProperties", json!(true));
+    }
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| open(document, item)),
+        Value::Object(fields) => fields.values_mut().for_each(|field| open(document, field)),
+        _ => {}
+    }
+}
+
+/// Returns the path and the target of a reference.
+fn referenced<'a>(document: &'a Value, value: &'a Value) -> Option<(&'a str, &'a Value)> {
+    let path = value.get("$ref")?.as_str()?.strip_prefix('#')?;
+    Some((path, document.pointer(path)?))
+}
+
+fn members<'a>(object: &'a Value, name: &str) -> impl Iterator<Item = &'a Value> {
+    object.get(name).and_then(Value::as_object).into_iter().flat_map(Map::values)
 }
 
 /// Turns the schema that utoipa derives for `Option<T>` into the schema of `T`.

@@ -254,10 +254,12 @@ async fn store_body<'a>(
 /// Applies a JSON Merge Patch (RFC 7396) or a JSON Patch (RFC 6902) to a value of up to 1 MiB. The value keeps its content
 /// type and metadata, and its expiry unless `ttl` is given. Repeating the request after a 504 can apply the patch twice,
 /// unless it has an `Idempotency-Key`.
+///
+/// The body below is a JSON Patch. A JSON Merge Patch has the content type `application/merge-patch+json`.
 #[utoipa::path(
     patch, path = "/kv/{key}", impl_for = PatchValue,
     request_body(content(
-        (Value = "application/merge-patch+json", example = json!({"language": "en"})),
+        // With a second type, the client of openapi-python-client fails at every call.
         (Vec<Object> = "application/json-patch+json", example = json!([{"op": "add", "path": "/language", "value": "en"}])),
     )),
     responses((status = 200, description = "The new value with its stored content type", content(("*/*")))),

@@ -81,7 +81,7 @@ fn with(request: Request, location: &str, name: &str, value: &str) -> Request {
 }
 
 /// Validates `value` against the subset of JSON Schema that the document uses, and returns the violations. An object
-/// schema with properties allows no others.
+/// schema with properties allows no others, and an open enum only its listed values, because both describe this release.
 fn violations(document: &Value, schema: &Value, value: &Value, at: &str) -> Vec<String> {
     if let Some(reference) = schema["$ref"].as_str() {
         return violations(document, document.pointer(&reference[1..]).unwrap(), value, at);
@@ -103,7 +103,10 @@ fn violations(document: &Value, schema: &Value, value: &Value, at: &str) -> Vec<
     let types = &schema["type"];
     let fits =
         types.is_null() || types == kind || types.as_array().is_some_and(|types| types.iter().any(|t| t == kind));
-    let listed = schema["enum"].as_array().is_none_or(|allowed| allowed.contains(value));
+    let listed = schema["enum"]
+        .as_array()
+        .or(schema["x-extensible-enum"].as_array())
+        .is_none_or(|allowed| allowed.contains(value));
     if !fits || !listed {
         return vec![format!("{at}: {value} does not match {schema}")];
     }

@@ -3,6 +3,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Arrays;
 import java.util.List;
+import java.util.Map;
 import org.openapitools.client.ApiClient;
 import org.openapitools.client.ApiException;
 import org.openapitools.client.api.KvApi;
@@ -46,11 +47,13 @@ public class Main {
         } catch (java.lang.reflect.InvocationTargetException failure) {
             problem = client.getObjectMapper().readValue(((ApiException) failure.getCause()).getResponseBody(), Problem.class);
         }
-        assert problem.getCode() == Code.PRECONDITION_FAILED;
+        assert Code.fromValue(problem.getCode()) == Code.PRECONDITION_FAILED;
         call(kv, "deleteValue", "a/b c");
 
         var batch = (BatchResults) call(kv, "runBatch", new Batch().ops(write("json")));
         assert batch.getResults().get(1).getValue().equals("[\"x\"]") && new String(read(kv, "json")).equals("[\"x\"]");
+        call(kv, "patchValue", "json", "requestBody", List.of(Map.of("op", "add", "path", "/-", "value", 2)));
+        assert new String(read(kv, "json")).equals("[\"x\",2]");
         var txn = new Txn().addIfItem(new TxnComparison().key("strong/a").exists(false)).then(write("strong/a"));
         assert ((TxnResults) call(new TransactionsApi(client), "runTxn", txn)).getSucceeded();
         var locks = new LocksApi(client);

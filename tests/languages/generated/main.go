@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"io"
 	"log"
 	"openapi"
 	"os"
@@ -27,18 +26,17 @@ func main() {
 	configuration.Servers[0].URL = os.Args[1]
 	api, ctx := openapi.NewAPIClient(configuration), context.Background()
 	binary := []byte{0, 255, 254, '"'}
-	must(0, os.WriteFile("value", binary, 0o600))
 	put := func() openapi.ApiPutValueRequest {
-		return api.KvAPI.PutValue(ctx, "a/b c").Body(must(os.Open("value")))
+		return api.KvAPI.PutValue(ctx, "a/b c").Body(binary)
 	}
 	must(put().IfNoneMatch("*").Execute())
 	read := func(key string) []byte {
-		return must(io.ReadAll(result(api.KvAPI.GetValue(ctx, key).ReadQuorum("all").Execute())))
+		return result(api.KvAPI.GetValue(ctx, key).ReadQuorum("all").Execute())
 	}
 	check(bytes.Equal(read("a/b c"), binary), "the value differs")
 	_, err := put().IfNoneMatch("*").Execute()
 	problem := err.(*openapi.GenericOpenAPIError).Model().(openapi.Problem)
-	check(problem.Code == openapi.PRECONDITION_FAILED && !problem.GetRetryable(), problem)
+	check(openapi.Code(problem.Code) == openapi.PRECONDITION_FAILED && !problem.GetRetryable(), problem)
 	must(api.KvAPI.DeleteValue(ctx, "a/b c").Execute())
 
 	write := func(key string) []openapi.BatchOperation {
@@ -47,6 +45,16 @@ func main() {
 	}
 	batch := result(api.KvAPI.RunBatch(ctx).Batch(openapi.Batch{Ops: write("json")}).Execute())
 	check(batch.Results[1].GetValue() == `{"n":1}` && string(read("json")) == `{"n":1}`, batch)
+	patch := []map[string]any{{"op": "add", "path": "/n", "value": 2}}
+	check(string(result(api.KvAPI.PatchValue(ctx, "json").RequestBody(patch).Execute())) == `{"n":2}`, "the patch differs")
+
+	// A batch sets a content type and writes an empty value, and a long poll replaces a watch.
+	empty := &openapi.BatchOperationPut{Op: "put", Key: openapi.PtrString("json"), Value: "", ContentType: openapi.PtrString("text/csv")}
+	_, before, _ := api.KvAPI.GetValue(ctx, "json").Execute()
+	go api.KvAPI.RunBatch(ctx).Batch(openapi.Batch{Ops: []openapi.BatchOperation{{BatchOperationPut: empty}}}).Execute()
+	value, after, err := api.KvAPI.GetValue(ctx, "json").IfNoneMatch(before.Header.Get("ETag")).Wait("50s").Execute()
+	check(err == nil && len(value) == 0 && after.Header.Get("Content-Type") == "text/csv", after)
+
 	absent := []openapi.TxnComparison{{Key: openapi.PtrString("strong/a"), Exists: openapi.PtrBool(false)}}
 	txn := result(api.TransactionsAPI.RunTxn(ctx).Txn(openapi.Txn{If: absent, Then: write("strong/a")}).Execute())
 	check(txn.Succeeded, txn)

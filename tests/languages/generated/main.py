@@ -2,7 +2,7 @@ import io
 import sys
 
 from dunlin_client import Client, models
-from dunlin_client.api.kv import delete_value, get_value, put_value, run_batch
+from dunlin_client.api.kv import delete_value, get_value, patch_value, put_value, run_batch
 from dunlin_client.api.locks import acquire_lock, release_lock
 from dunlin_client.api.transactions import run_txn
 from dunlin_client.types import File
@@ -28,6 +28,10 @@ assert create().parsed.code == models.Code.PRECONDITION_FAILED
 assert delete_value.sync_detailed("a/b c", client=client).status_code == 204
 assert run_batch.sync(client=client, body=models.Batch(write("json"))).results[1].value == "[1]"
 assert get_value.sync("json", client=client).payload.read() == b"[1]"
+append = models.PatchValueBodyItem.from_dict({"op": "add", "path": "/-", "value": 2})
+assert patch_value.sync("json", client=client, body=[append]).payload.read() == b"[1,2]"
+merge = models.BatchOperationPatch(op=models.BatchOperationPatchOp.PATCH, key="json", value={"a": 1})
+assert run_batch.sync(client=client, body=models.Batch([merge])).results[0].value == '{"a":1}'
 absent = [models.TxnComparison(key="strong/a", exists=False)]
 assert run_txn.sync(client=client, body=models.Txn(if_=absent, then=write("strong/a"))).succeeded
 lock = {"key": "strong/lock", "holder": "a"}

@@ -27,8 +27,14 @@ check((await api.DELETE("/kv/{key}", { params: { path } })).response.ok, "the de
 const put = { op: "put", key: "strong/a", value: { n: 1 } } as const;
 const txn = await api.POST("/txn", { body: { if: [{ key: put.key, exists: false }], then: [put] } });
 check(txn.data?.succeeded, "the transaction");
+const patched = await api.PATCH("/kv/{key}", {
+  params: { path: { key: put.key } },
+  headers: { "Content-Type": "application/json-patch+json" },
+  body: [{ op: "add", path: "/n", value: 2 }],
+});
+check(patched.response.ok, "the patch");
 const batch = await api.POST("/batch", { body: { ops: [{ op: "get", key: put.key }] } });
-check(batch.data?.results[0].value === '{"n":1}', "the batch");
+check(batch.data?.results[0].value === '{"n":2}', "the batch");
 const lock = { key: "strong/lock", holder: "a" };
 check((await api.POST("/locks/acquire", { body: { ...lock, ttl: "1m" } })).data?.ttl_ms === 60_000, "the lock");
 check((await api.POST("/locks/release", { body: lock })).data?.released, "the release");

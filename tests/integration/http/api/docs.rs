@@ -53,15 +53,41 @@ fn namespace_schemas_list_every_setting() {
 }
 
 #[test]
-fn schemas_are_closed_and_only_required_fields_are_nullable() {
+fn only_required_fields_are_nullable() {
     with_document(|document| {
         let schemas = &document["components"]["schemas"];
         let sibling = &schemas["Sibling"];
-        assert_eq!(sibling["additionalProperties"], false);
         let encoded = &sibling["properties"]["value_b64"];
         assert_eq!([&encoded["type"], &encoded["contentEncoding"]], ["string", "base64"]);
         assert_eq!(sibling["properties"]["node"]["type"], json!(["string", "null"]));
         assert_eq!(schemas["Item"]["properties"]["expires_at"]["$ref"], "#/components/schemas/Timestamp");
+    });
+}
+
+/// Returns all objects under `value`, following references.
+fn reachable<'a>(document: &'a Value, value: &'a Value) -> Vec<&'a Value> {
+    let target = value["$ref"].as_str().map(|path| document.pointer(&path[1..]).unwrap());
+    let fields = value.as_object().into_iter().flat_map(|fields| fields.values());
+    let parts = fields.chain(value.as_array().into_iter().flatten()).chain(target);
+    parts.flat_map(|part| reachable(document, part)).chain(Some(value).filter(|value| value.is_object())).collect()
+}
+
+#[test]
+fn responses_are_open_and_requests_are_closed() {
+    with_document(|document| {
+        let schemas = &document["components"]["schemas"];
+        let operations = document["paths"].as_object().unwrap().values().flat_map(|path| path.as_object().unwrap());
+        // The events of a watch are named only in a description.
+        for responses in operations.map(|(_, operation)| &operation["responses"]).chain([&schemas["DeletedKey"]]) {
+            for schema in reachable(&document, responses) {
+                assert!(schema["enum"].is_null() && schema["additionalProperties"] != false, "{schema}");
+                assert!(schema["properties"].is_null() || schema["additionalProperties"] == true, "{schema}");
+            }
+        }
+        assert_eq!(schemas["Problem"]["properties"]["code"]["x-extensible-enum"], schemas["Code"]["enum"]);
+        for name in ["Batch", "BatchOperationPut", "Txn", "Query", "NamespaceRequest", "AcquireLock"] {
+            assert_eq!(schemas[name]["additionalProperties"], false, "{name}");
+        }
     });
 }
 
