@@ -128,7 +128,8 @@ def received_request(call: Call, request: BaseHTTPRequestHandler) -> dict[str, A
         "path": [unquote(part) for part in url.path.split("/")],
         "query": sorted(parse_qsl(url.query, keep_blank_values=True)),
         "headers": {name: request.headers.get_all(name) for name in names if name in request.headers},
-        "body": (media_type, value) if text else None,
+        # A node takes the `null` of the Go client as no body.
+        "body": (media_type, value) if text and value is not None else None,
     }
 
 

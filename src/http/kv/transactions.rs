@@ -176,13 +176,13 @@ fn id(request: &ApiRequest) -> Result<TransactionId, Problem> {
     Ok(request.raw_path_parameter().split('/').next().unwrap_or_default().parse::<TransactionId>()?)
 }
 
-/// Reads the optional body. `curl -X POST` sends neither a body nor a length.
+/// Reads the optional body. `curl -X POST` sends neither a body nor a length, and a generated Go client sends `null`.
 async fn settings(request: &ApiRequest) -> Result<BeginRequest, Problem> {
     if ![CONTENT_LENGTH, TRANSFER_ENCODING].iter().any(|name| request.head.headers.contains_key(name)) {
         return Ok(BeginRequest::default());
     }
     match request.read_body(MAX_BODY_BYTES).await?.value.trim_ascii() {
-        [] => Ok(BeginRequest::default()),
+        [] | b"null" => Ok(BeginRequest::default()),
         body => serde_json::from_slice(body).map_err(|error| malformed(&error.to_string())),
     }
 }

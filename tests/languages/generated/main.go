@@ -58,6 +58,7 @@ func main() {
 	absent := []openapi.TxnComparison{{Key: openapi.PtrString("strong/a"), Exists: openapi.PtrBool(false)}}
 	txn := result(api.TransactionsAPI.RunTxn(ctx).Txn(openapi.Txn{If: absent, Then: write("strong/a")}).Execute())
 	check(txn.Succeeded, txn)
+	must(api.TransactionsAPI.AbortTransaction(ctx, result(api.TransactionsAPI.BeginTransaction(ctx).Execute()).Id).Execute())
 
 	key := openapi.PtrString("strong/lock")
 	ttl := &openapi.TimeToLive{String: openapi.PtrString("1m")}
