@@ -6,6 +6,8 @@ use super::cluster::{
 };
 use crate::access::table;
 use crate::process::exit::usage;
+use crate::process::paths::path_error;
+use crate::process::state::StateLock;
 use crate::process::stdout::OutputFormat;
 use crate::remote::admin::AdminArgs;
 use crate::remote::login::LoginArgs;
@@ -291,6 +293,8 @@ fn register(admin: &AdminArgs, pem: &str) -> Result<String> {
 fn save(issued: &IssuedCertificate, name: &str, certificate: &Path, key: &Path) -> Result<Value> {
     let home = certificate.parent().unwrap_or(Path::new("."));
     create_directory(home)?;
+    // Two commands must not leave the certificate of one with the key of the other.
+    let _lock = StateLock::acquire(&certificate.with_extension("lock")).map_err(path_error(certificate))?;
     for path in [certificate, key] {
         if let Some(name) = path.file_name()
             && path.exists()

@@ -9,6 +9,7 @@ use super::previous::{KeyCounts, PreviousBackup};
 use super::snapshot::Source;
 use crate::data::entry::key_bytes;
 use crate::data::session::Session;
+use crate::process::state::StateLock;
 use anyhow::{Result, bail};
 use dunlin_store::SecretKey;
 use indicatif::{ProgressBar, ProgressFinish};
@@ -40,6 +41,8 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
     if is_replacing && !options.force {
         bail!("the file exists; choose another name, or replace it with --force");
     }
+    // A slow backup must not replace a later one. A new name needs no lock, because only one backup can publish it.
+    let _lock = if is_replacing { Some(StateLock::acquire(&to)?) } else { None };
     let manifest = fetch_manifest(session, options).await?;
     let cluster = session.client().cluster_id();
     let mut previous = PreviousBackup::default();

@@ -1,7 +1,7 @@
 //! Transfers between local files and keys, with bounded memory, a progress bar, and resumption after an interruption.
 
 use crate::process::paths::with_path;
-use crate::process::state::state_directory;
+use crate::process::state::StateLock;
 use crate::remote::connection::ConnectionArgs;
 use dunlin_client::{
     Cluster, Download, DownloadPosition, Request, RequestError, Response, RetryPolicy, StatusCode, Upload,
@@ -10,8 +10,6 @@ use dunlin_client::{
 use dunlin_host::text::read_at_most;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File, Metadata};
@@ -101,8 +99,8 @@ impl Sender<'_> {
     /// Sends a regular file. If an earlier command sent some parts of the same, unchanged file, only the others are sent.
     pub(super) async fn send_file(&self, file: &File, stderr: &mut dyn Write) -> Result<Response, TransferError> {
         let metadata = file.metadata()?;
-        let saved_id = self.saved_id_path(&metadata);
-        let (upload, stored) = self.resume_or_begin(saved_id.as_deref(), stderr).await?;
+        let saved_id = self.lock_saved_id(&metadata);
+        let (upload, stored) = self.resume_or_begin(saved_id.as_ref(), stderr).await?;
         let sent = async {
             send_parts(&upload, file, metadata.len(), &stored).await?;
             if version_of(&file.metadata()?) != version_of(&metadata) {
@@ -121,17 +119,19 @@ impl Sender<'_> {
             Err(_) => drop(upload.abort().await),
         }
         // A file that remains names a closed upload, which the next command ignores.
-        let _ = saved_id.map(fs::remove_file);
+        let _ = saved_id.and_then(|lock| fs::remove_file(lock.path()));
         sent
     }
 
-    /// Returns the upload whose id is saved at `path` with the sizes of its parts, or else begins one and saves its id.
+    /// Returns the upload whose id is in `saved_id` with the sizes of its parts, or else begins one and saves its id.
     async fn resume_or_begin(
         &self,
-        path: Option<&Path>,
+        saved_id: Result<&StateLock, &io::Error>,
         stderr: &mut dyn Write,
     ) -> Result<(Upload, BTreeMap<u32, u64>), RequestError> {
-        if let Some(id) = path.and_then(|path| fs::read_to_string(path).ok()) {
+        if let Some(id) =
+            saved_id.ok().and_then(|lock| io::read_to_string(lock.file()).ok()).filter(|id| !id.is_empty())
+        {
             let upload = Upload::resume(self.cluster, &id);
             match upload.parts().await {
                 Ok(Some(stored)) => {
@@ -144,9 +144,8 @@ impl Sender<'_> {
             }
         }
         let upload = Upload::begin(self.cluster, self.key, &self.options).await?;
-        let save =
-            |path: &Path| path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(path, upload.id()));
-        if let Err(error) = path.map_or_else(|| Err(io::Error::other("HOME is not set")), save) {
+        let save = |lock: &StateLock| lock.write_secret(upload.id()).map_err(|error| error.to_string());
+        if let Err(error) = saved_id.map_err(ToString::to_string).and_then(save) {
             let _ = writeln!(
                 stderr,
                 "dunlin: an interrupted upload cannot resume, because its id cannot be saved: {error}"
@@ -155,10 +154,11 @@ impl Sender<'_> {
         Ok((upload, BTreeMap::new()))
     }
 
-    /// Returns the file for the upload id of this version of a file, with this key and these options.
-    fn saved_id_path(&self, metadata: &Metadata) -> Option<PathBuf> {
+    /// Locks the file for the upload id of this version of a file, with this key and these options. A command that does not
+    /// get the lock has an upload of its own, which the other one cannot complete or abort.
+    fn lock_saved_id(&self, metadata: &Metadata) -> io::Result<StateLock> {
         let identity = format!("{:?}", (self.key, &self.options, version_of(metadata)));
-        Some(state_directory()?.join("uploads").join(blake3::hash(identity.as_bytes()).to_hex().as_str()))
+        StateLock::in_state_directory("uploads", blake3::hash(identity.as_bytes()))
     }
 }
 
@@ -199,7 +199,7 @@ pub(super) async fn receive_file(
     if path.exists() && !path.is_file() {
         // A device or a pipe cannot be replaced.
         let mut download = Download::start(cluster, request).await?;
-        copy(&mut download, &mut File::create(path)?).await?;
+        copy(&mut download, &File::create(path)?).await?;
         return Ok(download);
     }
     // A symbolic link is kept, and its target is replaced.
@@ -209,7 +209,8 @@ pub(super) async fn receive_file(
         name.push(suffix);
         PathBuf::from(name)
     });
-    let mut file = open_exclusively(&partial)?;
+    let lock = StateLock::acquire(&partial).map_err(|error| with_path(&partial, &error))?;
+    let file = lock.file();
     let started = match saved_position(&request, &partial, &saved) {
         Some(position) => match Download::resume(cluster, request.clone(), position).await {
             Err(RequestError::Refused(_)) => Download::start(cluster, request.clone()).await,
@@ -217,9 +218,6 @@ pub(super) async fn receive_file(
         },
         None => Download::start(cluster, request.clone()).await,
     };
-    if started.is_err() && file.metadata()?.len() == 0 {
-        fs::remove_file(&partial)?;
-    }
     let mut download = started?;
     let offset = download.position().offset;
     if offset > 0 {
@@ -232,7 +230,7 @@ pub(super) async fn receive_file(
         file.set_permissions(replaced.permissions())?;
     }
     fs::write(&saved, serde_json::json!([request.path, download.position()]).to_string())?;
-    if let Err(error) = copy(&mut download, &mut file).await {
+    if let Err(error) = copy(&mut download, file).await {
         let _ = writeln!(stderr, "dunlin: to resume the download, run the same command again");
         return Err(error);
     }
@@ -240,18 +238,6 @@ pub(super) async fn receive_file(
     fs::remove_file(&saved)?;
     fs::rename(&partial, &path)?;
     Ok(download)
-}
-
-/// Opens and locks a partial file, so that two commands cannot mix their values in it.
-fn open_exclusively(partial: &Path) -> io::Result<File> {
-    let file = File::options().create(true).append(true).open(partial)?;
-    // Other errors come from file systems without locks, on which a download must still work.
-    let is_locked = flock(&file, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK);
-    // The previous holder of the lock may have renamed the file since it was opened.
-    if is_locked || partial.metadata()?.ino() != file.metadata()?.ino() {
-        return Err(io::Error::other("another command is downloading to this file"));
-    }
-    Ok(file)
 }
 
 /// Returns the position at which an interrupted download of `request` continues.
@@ -262,7 +248,7 @@ fn saved_position(request: &Request, partial: &Path, saved: &Path) -> Option<Dow
     (path == request.path).then_some(DownloadPosition { offset, ..position })
 }
 
-async fn copy(download: &mut Download, file: &mut File) -> Result<(), TransferError> {
+async fn copy(download: &mut Download, mut file: &File) -> Result<(), TransferError> {
     let progress = progress_bar(Some(download.position().size)).with_position(download.position().offset);
     while let Some(bytes) = download.next().await? {
         file.write_all(&bytes)?;

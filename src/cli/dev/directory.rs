@@ -4,6 +4,7 @@ use crate::cluster::{
     AUTHORITY_FILE, DATA_DIRECTORY, NODE_FILE, Plan, PlannedNode, ShardingFile, create, replace_file,
 };
 use crate::process::paths::path_error;
+use crate::process::state::StateLock;
 use crate::serve::migrate::check_cluster;
 use anyhow::{Result, anyhow, bail};
 use dunlin_api::Consistency;
@@ -17,9 +18,10 @@ use dunlin_model::policy::{PeerRules, Policies};
 use dunlin_model::ring::Partitioning;
 use dunlin_service::auth::ADMIN_TOKEN_FILE;
 use std::fs::{self, DirBuilder};
+use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Default cluster size. Three nodes tolerate one failure.
 const DEFAULT_NODES: usize = 3;
@@ -58,6 +60,8 @@ impl DevNode {
 pub(super) struct DevDirectory {
     directory: PathBuf,
     is_temporary: bool,
+    /// Keeps a second command out before the nodes have locked their own directories.
+    _lock: Option<StateLock>,
     /// Keeps the nodes' ports reserved while the nodes are starting or down.
     ports: Vec<ReservedPort>,
     options: ClusterOptions,
@@ -78,12 +82,16 @@ impl DevDirectory {
         if let Some(directory) = named {
             fs::create_dir_all(&directory).map_err(path_error(&directory))?;
             let directory = directory.canonicalize().map_err(path_error(&directory))?;
-            return Ok(Self { directory, is_temporary: false, ports: Vec::new(), options });
+            let lock = StateLock::acquire(&directory).map_err(|error| match error.kind() {
+                ErrorKind::ResourceBusy => already_running(&directory),
+                _ => path_error(&directory)(error),
+            })?;
+            return Ok(Self { directory, is_temporary: false, _lock: Some(lock), ports: Vec::new(), options });
         }
         let name = format!("dunlin-dev-{:016x}", rand::random::<u64>());
         let directory = std::env::temp_dir().join(name);
         DirBuilder::new().mode(0o700).create(&directory).map_err(path_error(&directory))?;
-        Ok(Self { directory, is_temporary: true, ports: Vec::new(), options })
+        Ok(Self { directory, is_temporary: true, _lock: None, ports: Vec::new(), options })
     }
 
     /// Returns the nodes of the cluster in this directory, creating the cluster first if there is none.
@@ -143,10 +151,9 @@ impl DevDirectory {
 
     /// Returns the number of nodes in the directory. Fails if one of them is running.
     fn stopped_nodes(&self) -> Result<usize> {
-        let directory = self.directory.display();
         let found = self.found();
         if (0..found).any(|index| RealDisk::is_locked(&self.node_directory(index).join(DATA_DIRECTORY))) {
-            bail!("the cluster in {directory} is already running; stop it, or choose another directory");
+            return Err(already_running(&self.directory));
         }
         let directories = (0..found).map(|index| self.node_directory(index));
         check_cluster(directories.map(|node| (node.join(NODE_FILE), node.join(DATA_DIRECTORY))))?;
@@ -214,6 +221,10 @@ impl Drop for DevDirectory {
             eprintln!("dunlin dev: cannot remove {}: {error}", self.directory.display());
         }
     }
+}
+
+fn already_running(directory: &Path) -> anyhow::Error {
+    anyhow!("the cluster in {} is already running; stop it, or choose another directory", directory.display())
 }
 
 fn node_name(index: usize) -> String {
@@ -321,6 +332,9 @@ mod tests {
             let own = [node.node.http_address, node.node.peer_address, node.membership.address.unwrap()];
             assert!(own.iter().all(|address| reserved.contains(address)), "{own:?} not all in {reserved:?}");
         }
+        let second = DevDirectory::open(Some(directory.path().into()), ClusterOptions::default());
+        assert!(second.is_err_and(|error| error.to_string().contains("is already running")));
+        drop(reopened);
         assert!(home().prepare(Some(3), 0).unwrap_err().to_string().contains("a cluster of 2 nodes"));
     }
 

@@ -1,7 +1,7 @@
 //! The arguments and the output of both commands.
 
 use super::cursor_file::{CursorFile, is_stdout_piped};
-use super::worker::Worker;
+use super::worker::{Input, Worker};
 use crate::backup::restore_time::RestoreTime;
 use crate::process::block_on::block_on;
 use crate::process::escape;
@@ -10,7 +10,7 @@ use crate::process::shutdown::Signals;
 use crate::process::stdout::print_or_break;
 use crate::process::terminal::bytes_field;
 use crate::remote::connection::ConnectionArgs;
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, bail};
 use dunlin_client::{Change, ChangeKind, ChangeQuery, ChangesError, HistoryShard, RequestError, Since};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -34,10 +34,11 @@ pub(crate) struct ChangesCommand {
     #[arg(long)]
     follow: bool,
     /// Continue at the cursor in this file, if it has one, and store the new cursor after each page. Needs --exec, or output
-    /// to a file or terminal
+    /// to a file or terminal. Only one command can use the file at a time
     #[arg(long, value_name = "FILE")]
     cursor_file: Option<PathBuf>,
-    /// Run this shell command for each page of changes, with the page as its input. Stop before the page unless it exits with 0
+    /// Run this shell command for each page of changes, with the page as its input. Stop before the page unless every part
+    /// of its pipe exits with 0. With --cursor-file, it must also read the whole page
     #[arg(long, value_name = "COMMAND")]
     exec: Option<Worker>,
     /// Without a cursor, start at this time: now, '10m ago' or 2027-01-03T14:05:00Z
@@ -91,8 +92,9 @@ impl ChangesCommand {
         while let Some(page) = changes.next_page().await.map_err(|error| self.explain(error))? {
             let lines = page.changes.iter().map(json_line).collect::<Result<String>>()?;
             if let Some(worker) = &self.exec {
-                if !lines.is_empty() {
-                    worker.handle(&lines)?;
+                // Without a cursor file nothing is lost, as in a pipe to `head`.
+                if !lines.is_empty() && worker.handle(&lines)? == Input::Unread && file.is_some() {
+                    bail!("the command of --exec did not read all of its input, so the cursor stays before its page");
                 }
             } else if print_or_break(&lines)?.is_break() {
                 break;

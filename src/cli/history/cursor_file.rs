@@ -1,10 +1,11 @@
 //! The file of `--cursor-file`.
 
 use crate::backup::new_file::NewFile;
+use crate::process::state::StateLock;
 use anyhow::{Result, anyhow, ensure};
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
@@ -14,31 +15,28 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// A file with the cursor that follows the last delivered page.
 pub(super) struct CursorFile {
+    lock: StateLock,
     directory: PathBuf,
     name: OsString,
     cursor: String,
 }
 
 impl CursorFile {
-    /// Reads the file. Fails if it has other contents or cannot be replaced, before anything has been printed.
+    /// Reads the file. Fails if it is in use, has other contents or cannot be replaced, before anything has been printed.
     pub(super) fn open(path: &Path) -> Result<CursorFile> {
         Self::read(path).map_err(|error| anyhow!("cannot use the cursor file {}: {error}", path.display()))
     }
 
     fn read(path: &Path) -> Result<CursorFile> {
-        let (path, cursor) = match fs::metadata(path) {
-            Ok(metadata) => {
-                ensure!(metadata.is_file(), "it is not a regular file");
-                ensure!(metadata.len() <= MAX_FILE_BYTES, "it is too large for a cursor");
-                // The target of a symbolic link is replaced, not the link.
-                (path.canonicalize()?, parse(&fs::read(path)?)?)
-            }
-            Err(error) if error.kind() == ErrorKind::NotFound => (std::path::absolute(path)?, String::new()),
-            Err(error) => return Err(error.into()),
-        };
+        ensure!(path.is_file() || !path.exists(), "it is not a regular file");
+        let lock = StateLock::acquire(path)?;
+        ensure!(lock.file().metadata()?.len() <= MAX_FILE_BYTES, "it is too large for a cursor");
+        // The target of a symbolic link is replaced, not the link.
+        let path = lock.path().to_owned();
+        let cursor = parse(&fs::read(&path)?)?;
         let (directory, name) = path.parent().zip(path.file_name()).ok_or_else(|| anyhow!("it has no name"))?;
         NewFile::create(directory)?;
-        Ok(CursorFile { directory: directory.into(), name: name.into(), cursor })
+        Ok(CursorFile { lock, directory: directory.into(), name: name.into(), cursor })
     }
 
     /// Returns the cursor. It is empty if the file is missing or empty.
@@ -57,11 +55,15 @@ impl CursorFile {
         Ok(())
     }
 
-    fn replace(&self, cursor: &str) -> io::Result<()> {
+    fn replace(&mut self, cursor: &str) -> io::Result<()> {
         let new = NewFile::create(&self.directory)?;
         writeln!(new.file(), "{cursor}")?;
         new.file().sync_all()?;
-        new.replace(&self.name)
+        // A new file is locked from the start.
+        let file = new.file().try_clone()?;
+        new.replace(&self.name)?;
+        self.lock.move_to(file);
+        Ok(())
     }
 }
 

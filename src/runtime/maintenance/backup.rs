@@ -4,7 +4,7 @@ use dunlin_host::data_dir::disk::RealDisk;
 use dunlin_host::data_dir::state_files::table::{Backup, FILES, FileSpec};
 use dunlin_host::data_dir::{DataDir, IN_MEMORY_FILE};
 use dunlin_host::process::error::kind_of;
-use dunlin_store::{BackupError, BackupSummary, DiskError, DiskErrorKind, FileName, Linked};
+use dunlin_store::{BackupError, BackupSummary, Disk, DiskError, DiskErrorKind, FileName, Linked};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
@@ -23,6 +23,8 @@ pub fn back_up(data: &Path, to: &Path) -> Result<BackupSummary, BackupError> {
     checked.map_err(|error| failure("back up", data, &io::Error::other(error)))?;
     make(data, to).map_err(|error| failure("make", to, &error))?;
     let target = RealDisk::open(to)?;
+    // Otherwise two backups could both find the directory empty.
+    target.lock()?;
     let included = FILES.iter().filter(|spec| spec.backup == Backup::Included);
     let beside = Vec::from_iter(included.flat_map(FileSpec::names).map(FileName));
     dunlin_store::back_up(&source, &target, &beside, &mut |name| link(&source, &target, name))

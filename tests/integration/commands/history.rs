@@ -91,6 +91,54 @@ fn page_can_exceed_the_buffer_of_a_pipe() {
 }
 
 #[test]
+fn page_is_delivered_again_unless_the_whole_pipe_has_handled_it() {
+    let (files, node) = single_node(&[]);
+    turn_history_on(&node);
+    let (url, path) = (node.url(), files.path("cursor"));
+    let changes =
+        |command| ["changes", "h/", "--url", &url, "--cursor-file", path.to_str().unwrap(), "--exec", command];
+    for (count, bytes) in [(1, 1), (2, 1), (20, 1), (3, 50_000)] {
+        let value = "x".repeat(bytes);
+        (0..count).for_each(|_| send(&node, Request::put(b"h/a", value.clone())));
+        let cursor = fs::read(&path).ok();
+        for command in
+            ["false | cat", "/missing/filter | cat", "cat | (cat; exit 3) | cat", "sh -c 'cat; kill -KILL $$' | cat"]
+        {
+            fails(&changes(command), "the command of --exec failed");
+        }
+        let stop_early = ["true", "true | cat", "exec < /dev/null; cat", "read -r line", "head -n 1"];
+        for command in &stop_early[..if count == 1 { 3 } else { 5 }] {
+            fails(&changes(command), "did not read all of its input");
+        }
+        assert_eq!(fs::read(&path).ok(), cursor);
+        assert_eq!(values(&succeeds(&changes("cat /dev/stdin | cat"))), vec![value; count]);
+    }
+    send(&node, Request::put(b"h/a", "1"));
+    assert_eq!(succeeds(&changes(r"head -n 1 > /dev/null && echo 'a\tb'")), "a\tb\n");
+}
+
+#[test]
+fn second_reader_of_a_cursor_file_delivers_nothing() {
+    let (files, node) = single_node(&[]);
+    turn_history_on(&node);
+    let (url, path, link) = (node.url(), files.path("cursor"), files.path("link"));
+    std::os::unix::fs::symlink(&path, &link).unwrap();
+    let second = ["changes", "h/", "--url", &url, "--exec", "cat", "--cursor-file", link.to_str().unwrap()];
+    let mut first = dunlin();
+    first.args(&second[..7]).arg(&path).arg("--follow");
+    let mut first = Process::start(first);
+    // Each page replaces the file.
+    for count in 1..=3 {
+        send(&node, Request::put(b"h/a", count.to_string()));
+        wait_for("the first reader to print a change", || (first.log().lines().count() == count).then_some(()));
+        assert!(!fails(&second, "another command is using it").contains("h/a"));
+    }
+    assert!(first.terminate().success());
+    send(&node, Request::put(b"h/a", "4"));
+    assert_eq!(values(&succeeds(&second)), ["4"]);
+}
+
+#[test]
 fn restore_of_an_earlier_backup_keeps_the_history_and_appears_in_it() {
     let (files, node) = single_node(&[]);
     wait_for("the namespace", || node.send(turn_history_off()).status.is_success().then_some(()));

@@ -7,4 +7,5 @@ mod history;
 mod import;
 mod listing;
 mod origin;
+mod overlap;
 mod scripts;

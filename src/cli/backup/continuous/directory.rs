@@ -3,11 +3,8 @@
 use crate::backup::restore_time::wall_time;
 use dunlin_api::Timestamp;
 use dunlin_model::base::WallTime;
-use rustix::fs::{FlockOperation, flock};
 use std::fmt;
-use std::fs::{File, Metadata};
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// The name of a file, such as `changes-000000000002-2027-01-03T05-45-32.123Z`. Some file systems refuse colons.
@@ -38,22 +35,6 @@ pub(super) fn list(directory: &Path) -> io::Result<Vec<FileName>> {
     }
     files.sort_unstable();
     Ok(files)
-}
-
-/// Locks the directory until the result is dropped. Returns `None` if another process has a conflicting lock.
-pub(super) fn try_lock(directory: &Path, operation: FlockOperation) -> io::Result<Option<File>> {
-    let file = File::open(directory)?;
-    match flock(&file, operation) {
-        Ok(()) => Ok(Some(file)),
-        Err(rustix::io::Errno::WOULDBLOCK) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Returns whether `lock` is that of the directory which has this path now.
-pub(super) fn is_lock_of(lock: &File, directory: &Path) -> bool {
-    let identity = |metadata: io::Result<Metadata>| metadata.ok().map(|metadata| (metadata.dev(), metadata.ino()));
-    identity(directory.metadata()).is_some_and(|current| Some(current) == identity(lock.metadata()))
 }
 
 impl FileName {

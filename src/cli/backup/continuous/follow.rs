@@ -1,6 +1,5 @@
 //! `dunlin backup --follow`. After any failure it starts again from the last restore point, as after a crash.
 
-use super::directory::{is_lock_of, try_lock};
 use super::guard::FileGuard;
 use super::in_background;
 use super::journal::{FileJournal, Stored};
@@ -15,15 +14,15 @@ use crate::data::pages::has_keys;
 use crate::data::session::{Session, Unauthorized, describe_problem};
 use crate::process::exit::usage;
 use crate::process::shutdown::Signals;
-use anyhow::{Context, Result, anyhow, ensure};
+use crate::process::state::StateLock;
+use anyhow::{Result, anyhow, ensure};
 use dunlin_api::{BackupKind, Timestamp};
 use dunlin_client::{Method, Request, StatusCode};
 use dunlin_core::backup::{ContinuousBackup, ContinuousError};
 use dunlin_model::base::KeyPrefix;
 use dunlin_store::SecretKey;
-use rustix::fs::FlockOperation;
 use std::fmt::Display;
-use std::fs::{DirBuilder, File};
+use std::fs::DirBuilder;
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::DirBuilderExt;
@@ -52,7 +51,7 @@ struct Follower<'a> {
     options: &'a Backup,
     session: Session,
     points: &'a Points,
-    lock: File,
+    lock: StateLock,
     origin: Origin,
     /// Becomes true when a signal has arrived.
     stopping: watch::Receiver<bool>,
@@ -128,10 +127,11 @@ fn unusable(directory: &Path, error: &dyn Display) -> anyhow::Error {
 }
 
 /// Keeps other backups out of the directory until the result is dropped, and cleans up after earlier ones.
-fn lock_directory(directory: &Path) -> Result<File> {
-    let lock =
-        try_lock(directory, FlockOperation::NonBlockingLockExclusive).map_err(|error| unusable(directory, &error))?;
-    let lock = lock.with_context(|| format!("another `dunlin backup --follow` is using {}", directory.display()))?;
+fn lock_directory(directory: &Path) -> Result<StateLock> {
+    let lock = StateLock::acquire(directory).map_err(|error| match error.kind() {
+        ErrorKind::ResourceBusy => anyhow!("another `dunlin backup --follow` is using {}", directory.display()),
+        _ => unusable(directory, &error),
+    })?;
     remove_partial_files(directory)?;
     Ok(lock)
 }
@@ -193,7 +193,7 @@ impl Follower<'_> {
     /// Continues in a directory that was deleted, moved or replaced. Fails if it now has another backup.
     fn reclaim_directory(&mut self) -> Result<()> {
         let directory = self.points.directory();
-        if !is_lock_of(&self.lock, directory) {
+        if !self.lock.covers(directory) {
             eprintln!("warning: {} was deleted, moved or replaced; continuing at that path", directory.display());
             // Without its parent, the directory was probably on a volume that is no longer mounted.
             if !directory.is_dir() {
@@ -249,7 +249,7 @@ impl Follower<'_> {
             }
             let is_last = *self.stopping.borrow();
             backup.add_restore_point_now().await?;
-            if !is_lock_of(&self.lock, directory) {
+            if !self.lock.covers(directory) {
                 return Err(anyhow!("the lock of {} is lost", directory.display()).into());
             }
             if count == 0 && !is_last {

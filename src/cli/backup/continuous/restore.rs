@@ -1,6 +1,6 @@
 //! `dunlin restore DIR --at TIME`.
 
-use super::directory::{FileKind, FileName, try_lock};
+use super::directory::{FileKind, FileName};
 use super::points::{Header, Points};
 use crate::backup::Restore;
 use crate::backup::manifest::fetch_json;
@@ -9,13 +9,13 @@ use crate::backup::restore::{Access, Counts, Restorer, Source};
 use crate::backup::restore_time::wall_time;
 use crate::data::session::Session;
 use crate::process::exit::usage;
+use crate::process::state::StateLock;
 use crate::process::terminal::ask;
 use anyhow::{Context, Result, bail, ensure};
 use dunlin_api::{MemberState, RevokedNodes, Timestamp};
 use dunlin_model::base::WallTime;
 use dunlin_runtime::maintenance::restore::Existing;
 use dunlin_store::SecretKey;
-use rustix::fs::FlockOperation;
 use serde_json::json;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -181,7 +181,7 @@ pub(super) fn choose(points: &Points, at: Option<WallTime>, prefix: &[u8], exist
 /// Returns whether a process is adding restore points of this cluster to the backup, of which `any` is one.
 fn is_following(session: &Session, points: &Points, any: &Header) -> bool {
     any.origin.cluster_id == session.client().cluster_id().map(|id| id.to_string())
-        && matches!(try_lock(points.directory(), FlockOperation::NonBlockingLockShared), Ok(None))
+        && StateLock::is_taken(points.directory())
 }
 
 /// If the backup is still following this cluster, waits for a restore point with all writes so far, and returns its time.
