@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests a built `dunlin` binary from outside.
 #
-# Usage: tests/black_box.sh [conformance] [model] [openapi] [languages] [python-client] [console] [example] [proxies] [alerts] [typescript] [clients] [recipes] [walkthrough] [crosses]     (default: all)
+# Usage: tests/black_box.sh [conformance] [model] [openapi] [languages] [python-client] [console] [example] [proxies] [alerts] [typescript] [clients] [recipes] [walkthrough] [crosses] [imports]     (default: all)
 #        DUNLIN_OLD_BINARY=FILE tests/black_box.sh upgrade
 #        tests/black_box.sh traces     (needs a binary built with `--features otlp`)
 #
@@ -15,6 +15,8 @@
 # The languages suite needs Go 1.24 or micromamba, npm, and Debian's packages of a JDK and three libraries, which it installs as root.
 # The clients suite runs one seed of its random programs. DUNLIN_MODEL_SEEDS=0..50 runs more.
 # The crosses suite runs a sample. With DUNLIN_CROSSES=all it takes hours, and needs user namespaces. PYTEST_ADDOPTS='-k export' selects a part.
+# The imports suite needs Debian's pandas, sqlite3, PostgreSQL and jq, which it installs as root. DUNLIN_IMPORT_TABLES sets the
+# number of tables for each program and separator (default: 8), and DUNLIN_IMPORT_SEED the first seed.
 # The upgrade suite runs only if named. It needs the binary of the previous release.
 # DUNLIN_BINARY selects the binary (default: target/release/dunlin).
 set -euo pipefail
@@ -85,6 +87,12 @@ prepare_npm() {
     hash npm || { echo "install Node.js, with npm" >&2; exit 1; }
 }
 
+prepare_writers() {
+    if ! { hash sqlite3 psql jq && ls /usr/lib/postgresql/*/bin/initdb /usr/lib/python3/dist-packages/pandas; } &> /dev/null; then
+        install_packages sqlite3 postgresql python3-pandas jq
+    fi
+}
+
 run() (
     case $1 in
     tools)
@@ -92,6 +100,7 @@ run() (
         prepare_proxies
         prepare_promtool
         prepare_npm
+        prepare_writers
         ;;
     alerts)
         prepare_promtool
@@ -174,6 +183,10 @@ run() (
         [ "${DUNLIN_CROSSES:-}" != all ] || isolated=(unshare --map-root-user --mount)
         PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 "${isolated[@]}" "$tools/python" -m pytest --quiet tests/crosses
         ;;
+    imports)
+        prepare_writers
+        PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 "$tools/python" -m pytest --quiet tests/imports
+        ;;
     upgrade)
         : "${DUNLIN_OLD_BINARY:?set it to the binary of the previous release}"
         PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 "$tools/python" -m pytest --quiet tests/upgrade
@@ -192,7 +205,7 @@ run() (
     esac
 )
 
-[ $# -gt 0 ] || set -- conformance model openapi languages python-client console example proxies alerts typescript clients recipes walkthrough crosses
+[ $# -gt 0 ] || set -- conformance model openapi languages python-client console example proxies alerts typescript clients recipes walkthrough crosses imports
 for suite in "$@"; do
     printf '==> %s\n' "$suite"
     run "$suite"

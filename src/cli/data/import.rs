@@ -2,8 +2,8 @@
 
 use super::batch::{Batch, MAX_CONCURRENT_BATCHES, WriteKind, WriteKinds};
 use super::entry::{Content, Entry, Line, Part, line_of, parse_json};
-use super::input::open::{InputArgs, Records};
-use super::input::record::{Location, NewValue, Record};
+use super::input::open::InputArgs;
+use super::input::record::{Location, NewValue, Record, Records};
 use super::kv::{Exit, Output};
 use super::namespaces::{Imported, NAMESPACES_FIELD};
 use super::parts::{KeyParts, missing_part};
@@ -53,8 +53,8 @@ const LISTED_WITHOUT_VALUE: &str =
 /// existing keys, nothing is imported.
 ///
 /// With --key 'user/{id}', each JSON object or CSV row is stored as a JSON object. CSV needs a header row. So does a
-/// table in the text format of PostgreSQL or MySQL, for which you pass --quotes text, and the CSV of those databases, for
-/// which you pass --quotes postgres or --quotes mysql.
+/// table in the text format of PostgreSQL or MySQL, for which you pass --quotes text, and the CSV of MySQL, for which you
+/// pass --quotes mysql. An empty field without quotes is null.
 ///
 /// The files of a directory are stored under their relative paths, with content types from their names.
 ///
@@ -186,7 +186,7 @@ impl<'a> Importer<'a> {
     }
 
     /// Reads `records` on another thread, so that a slow pipe does not stall the requests in flight.
-    async fn add_all(&mut self, records: Records) -> io::Result<()> {
+    async fn add_all(&mut self, records: Records<'static>) -> io::Result<()> {
         let (sender, mut receiver) = mpsc::channel(MAX_QUEUED_RECORDS);
         let runtime = Handle::current();
         let reader = thread::Builder::new().spawn(move || -> io::Result<()> {

@@ -3,7 +3,8 @@
 //! `csv_core` accepts any input, so a missing quote would merge rows without an error. This module therefore compares
 //! each quoted field with the bytes that it came from, to which the higher-level `csv` crate gives no access.
 
-use super::dump::{ends_with_escape, has_escapes};
+use super::dialect::{Ambiguous, Dialect, Signs};
+use super::dump::ends_with_escape;
 use super::record::RecordError;
 use super::row::{MAX_FIELDS, MAX_ROW_BYTES, Row, Rows};
 use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
@@ -12,52 +13,24 @@ use std::io::{self, BufRead};
 /// Number of bytes of a field that are decoded in one step.
 const DECODE_BUFFER_BYTES: usize = 1024;
 
-const AMBIGUOUS_ESCAPES: &str = "the backslashes look like the escapes of MySQL's INTO OUTFILE; import the input with \
-                                 --quotes mysql if they are, or with --quotes csv to keep them";
-
-/// The meaning of quotes and backslashes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Quotes {
-    /// Quotes enclose a field, as in the files of spreadsheets, and an empty field is an empty string
-    Csv,
-    /// The CSV of PostgreSQL: like csv, but an empty field without quotes is null
-    Postgres,
-    /// The CSV of MySQL: quotes enclose a field, a backslash starts an escape, and \N is null
-    Mysql,
-    /// The text format of PostgreSQL and MySQL: a backslash starts an escape, \N is null, and quotes are ordinary characters
-    Text,
-    /// Quotes and backslashes are ordinary characters
-    None,
-    /// Like `Csv`, but an empty field without quotes, or what seem to be the escapes of MySQL, is refused. This is the default for commas.
-    #[value(skip)]
-    DefaultCsv,
-    /// Like `DefaultCsv`, but a row with escapes is refused. This is the default for delimiters other than commas and tabs.
-    #[value(skip)]
-    AssumedCsv,
-    /// A row with quotes or escapes is refused. This is the default for tabs, with which all meanings are common.
-    #[value(skip)]
-    Unknown,
-}
-
 /// A reader of rows without backslash escapes.
 pub(super) struct CsvRows<R> {
     input: R,
     parser: Reader,
-    delimiter: u8,
-    quotes: Quotes,
+    dialect: Dialect,
+    /// Whether `parser` removes quotes.
+    has_quoting: bool,
+    has_removed_quotes: bool,
     /// The line of `last_byte`.
     line: usize,
     last_byte: u8,
     /// Whether spaces around fields are removed. After the header, they are only if it has some too, as in `id, name`.
     trims: bool,
     was_last_row_padded: bool,
-    last_row_width: usize,
     /// The number of fields of the header, or 0 before its end.
     width: usize,
     /// The next row, if it has been read ahead.
     next: Option<Fields>,
-    /// Whether the input has had a backslash that MySQL does not write.
-    has_literal_backslash: bool,
 }
 
 /// The fields of a row, and how they were written.
@@ -69,80 +42,53 @@ struct Fields {
     source: Vec<u8>,
     has_quotes: bool,
     has_invalid_quotes: bool,
+    /// Whether a quoted field is empty, or has a quote or a comma.
+    has_usual_quotes: bool,
+    /// Whether a field without quotes around it contains one.
+    has_inner_quote: bool,
     is_padded: bool,
 }
 
-impl Quotes {
-    /// Returns whether a backslash starts an escape.
-    pub(super) fn is_dump(self) -> bool {
-        matches!(self, Quotes::Text | Quotes::Mysql)
-    }
-
-    /// Returns whether the user has not named a meaning.
-    pub(super) fn is_default(self) -> bool {
-        matches!(self, Quotes::DefaultCsv | Quotes::AssumedCsv | Quotes::Unknown)
-    }
-
-    pub(super) fn has_nulls(self) -> bool {
-        self.is_dump() || self == Quotes::Postgres
-    }
-}
-
 impl<R: BufRead + Send> Rows for CsvRows<R> {
-    fn read(&mut self) -> io::Result<Option<Row>> {
+    fn read(&mut self, signs: &mut Signs) -> io::Result<Option<Row>> {
         let Some(row) = self.read_fields()? else { return Ok(None) };
-        let first_line = row.first_line;
         self.was_last_row_padded = row.is_padded;
-        self.last_row_width = row.values.len();
-        if self.quotes == Quotes::DefaultCsv && !self.has_literal_backslash && row.source.contains(&b'\\') {
-            if has_only_mysql_escapes(&row.source, self.delimiter) && !self.ends_field_with_literal_backslash(&row)? {
-                return Err(io::Error::other(format!("line {first_line}: {AMBIGUOUS_ESCAPES}")));
-            }
-            self.has_literal_backslash = true;
+        if self.dialect.quotes.is_none() && self.has_ambiguous_backslash(&row, signs)? {
+            return Err(io::Error::other(Ambiguous(row.first_line, "a backslash may start an escape")));
         }
-        let delimiter = self.delimiter;
-        let line = || Vec::from_iter(row.values.iter().flatten().map(Vec::as_slice)).join(&delimiter);
-        let quotes = self.quotes;
-        let fields = match quotes {
-            Quotes::Unknown if row.has_quotes => Err(RecordError::AmbiguousQuote(row.last_line)),
-            Quotes::Csv | Quotes::Postgres | Quotes::DefaultCsv | Quotes::AssumedCsv if row.has_invalid_quotes => {
-                Err(RecordError::Quoting(row.last_line))
-            }
-            Quotes::Unknown | Quotes::AssumedCsv
-                if has_escapes(&line(), delimiter) && !self.ends_field_with_literal_backslash(&row)? =>
-            {
-                Err(RecordError::AmbiguousBackslash)
-            }
-            _ => row
-                .values
-                .into_iter()
-                .map(|field| field.map(String::from_utf8).transpose().map_err(|_| RecordError::NotUtf8))
-                .collect(),
+        if self.dialect.quotes.is_none() && self.has_ambiguous_quote(&row, signs) {
+            return Err(io::Error::other(Ambiguous(row.first_line, "a quote may be a part of its field")));
+        }
+        let fields = if row.has_invalid_quotes {
+            Err(RecordError::Quoting(row.last_line))
+        } else {
+            let decode = |field: Option<Vec<u8>>| field.map(String::from_utf8).transpose();
+            row.values.into_iter().map(decode).collect::<Result<_, _>>().map_err(|_| RecordError::NotUtf8)
         };
-        Ok(Some(Row::new(first_line, fields)))
+        Ok(Some(Row::new(row.first_line, fields)))
     }
 
-    fn end_header(&mut self) {
+    fn end_header(&mut self, width: usize) {
         self.trims = self.was_last_row_padded;
-        self.width = self.last_row_width;
+        self.width = width;
     }
 }
 
 impl<R: BufRead> CsvRows<R> {
-    pub(super) fn new(input: R, delimiter: u8, quotes: Quotes) -> Self {
+    pub(super) fn new(input: R, dialect: Dialect, signs: &Signs) -> Self {
+        let has_quoting = dialect.has_quoting(signs) != Some(false);
         CsvRows {
             input,
-            parser: ReaderBuilder::new().delimiter(delimiter).quoting(quotes != Quotes::None).build(),
-            delimiter,
-            quotes,
+            parser: ReaderBuilder::new().delimiter(dialect.delimiter).quoting(has_quoting).build(),
+            dialect,
+            has_quoting,
+            has_removed_quotes: false,
             line: 0,
             last_byte: b'\n',
             trims: true,
             was_last_row_padded: false,
-            last_row_width: 0,
             width: 0,
             next: None,
-            has_literal_backslash: false,
         }
     }
 
@@ -155,6 +101,36 @@ impl<R: BufRead> CsvRows<R> {
         while !self.read_field(&mut row)? {}
         row.last_line = self.line;
         Ok(Some(row))
+    }
+
+    /// Records what the backslashes of `row` show, and returns whether their meaning is still open.
+    fn has_ambiguous_backslash(&mut self, row: &Fields, signs: &mut Signs) -> io::Result<bool> {
+        if signs.has_literal_backslash || !row.source.contains(&b'\\') {
+            return Ok(false);
+        }
+        signs.has_literal_backslash = !self.dialect.has_only_escapes(signs, &row.source);
+        Ok(!signs.has_literal_backslash && !self.ends_field_with_literal_backslash(row)?)
+    }
+
+    /// Records what the quotes of `row` show, and returns whether the parser may have misread them or earlier ones.
+    fn has_ambiguous_quote(&mut self, row: &Fields, signs: &mut Signs) -> bool {
+        if self.dialect.delimiter == b',' || !row.source.contains(&b'"') {
+            return false;
+        }
+        let fits = |line: &[u8]| line.split(|byte| *byte == self.dialect.delimiter).count() == self.width;
+        let mut lines = row.source.split(|byte| matches!(byte, b'\r' | b'\n')).filter(|line| !line.is_empty());
+        if !row.has_quotes || row.has_invalid_quotes || (self.width > 0 && row.values.len() != self.width) {
+            signs.has_literal_quote |= lines.next().is_some_and(fits);
+        } else if self.width > 0 && !lines.all(fits) {
+            signs.needs_quotes = true;
+        } else {
+            // If each line is a whole row too, two stray quotes could have merged them.
+            let may_be_merged = self.width > 0 && row.last_line > row.first_line;
+            signs.has_usual_quotes |= self.width == 0 || row.has_usual_quotes || may_be_merged;
+            signs.has_literal_quote |= row.has_inner_quote || may_be_merged;
+        }
+        self.has_removed_quotes |= row.has_quotes;
+        self.has_removed_quotes && self.dialect.has_quoting(signs) != Some(true)
     }
 
     /// Returns whether a field ends with a backslash, as `D:\` does, and the row would not fit the header if that were an escape.
@@ -177,7 +153,7 @@ impl<R: BufRead> CsvRows<R> {
     /// Adds the next field to `row`, and returns whether it is the last.
     fn read_field(&mut self, row: &mut Fields) -> io::Result<bool> {
         // The parser would take a quote after a space for an ordinary character.
-        while self.trims && self.delimiter != b' ' && self.input.fill_buf()?.first() == Some(&b' ') {
+        while self.trims && self.dialect.delimiter != b' ' && self.input.fill_buf()?.first() == Some(&b' ') {
             self.consume(b" ");
             row.is_padded = true;
         }
@@ -208,15 +184,17 @@ impl<R: BufRead> CsvRows<R> {
         };
         let source = row.source.split_at(start).1;
         if self.trims {
-            let is_terminator = |byte: &u8| *byte == self.delimiter || matches!(byte, b'\r' | b'\n');
+            let is_terminator = |byte: &u8| *byte == self.dialect.delimiter || matches!(byte, b'\r' | b'\n');
             let terminator = usize::from(source.last().is_some_and(is_terminator));
             let spaces = source.iter().rev().skip(terminator).take_while(|byte| **byte == b' ').count();
             field.truncate(field.len().saturating_sub(spaces));
             row.is_padded |= spaces > 0;
         }
-        let is_quoted = source.trim_ascii_start().starts_with(b"\"");
+        let is_quoted = self.has_quoting && source.trim_ascii_start().starts_with(b"\"");
         row.has_quotes |= is_quoted;
-        row.has_invalid_quotes |= is_quoted && !source.starts_with(&quote(&field));
+        row.has_invalid_quotes |= is_quoted && !is_quoted_form(source, &field);
+        row.has_usual_quotes |= is_quoted && (field.is_empty() || field.contains(&b'"') || field.contains(&b','));
+        row.has_inner_quote |= !is_quoted && field.contains(&b'"');
         row.values.push(if field.is_empty() && !is_quoted { None } else { Some(field) });
         Ok(is_last)
     }
@@ -244,32 +222,8 @@ impl<R: BufRead> CsvRows<R> {
     }
 }
 
-/// Returns the only valid quoted form of `field`.
-fn quote(field: &[u8]) -> Vec<u8> {
-    let mut quoted = vec![b'"'];
-    for &byte in field {
-        if byte == b'"' {
-            quoted.push(b'"');
-        }
-        quoted.push(byte);
-    }
-    quoted.push(b'"');
-    quoted
-}
-
-/// Returns whether MySQL could have written each backslash in the `source` of a row.
-fn has_only_mysql_escapes(source: &[u8], delimiter: u8) -> bool {
-    let is_boundary = |byte: Option<&u8>| byte.is_none_or(|byte| *byte == delimiter || matches!(byte, b'\r' | b'\n'));
-    let mut bytes = source.iter().enumerate();
-    while let Some((at, _)) = bytes.find(|(_, byte)| **byte == b'\\') {
-        let is_escape = match bytes.next().map(|(_, byte)| *byte) {
-            Some(b'N') => is_boundary(source.split_at(at).0.last()) && is_boundary(source.get(at + 2)),
-            Some(byte) => byte == delimiter || matches!(byte, b'\\' | b'"' | b'0' | b'\r' | b'\n'),
-            None => false,
-        };
-        if !is_escape {
-            return false;
-        }
-    }
-    true
+/// Returns whether `source` is `field` between quotes, with each of its own quotes doubled.
+fn is_quoted_form(source: &[u8], field: &[u8]) -> bool {
+    let quotes = |bytes: &[u8]| bytes.iter().filter(|byte| **byte == b'"').count();
+    quotes(source) == 2 * quotes(field) + 2 && source.get(field.len() + quotes(field) + 1) == Some(&b'"')
 }

@@ -3,6 +3,7 @@
 //! Both databases drop the backslash of an unknown escape, but neither writes one. Such a row is refused, because it
 //! shows that the input has literal backslashes.
 
+use super::dialect::{Dialect, Quotes, Signs};
 use super::record::RecordError;
 use super::row::{MAX_FIELDS, MAX_ROW_BYTES, Row, Rows};
 use std::io::{self, BufRead, Read};
@@ -10,19 +11,10 @@ use std::io::{self, BufRead, Read};
 const NULL: &[u8] = br"\N";
 const END_OF_DATA: &[u8] = br"\.";
 
-/// What can enclose a field.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Enclosure {
-    None,
-    /// MySQL's `ENCLOSED BY '"'`.
-    Quotes,
-}
-
 /// A reader of rows with backslash escapes.
 pub(super) struct DumpRows<R> {
     input: R,
-    delimiter: u8,
-    enclosure: Enclosure,
+    dialect: Dialect,
     lines_read: usize,
     /// Whether the first line ends with CRLF. Otherwise a CR is data, which MySQL does not escape.
     has_crlf: bool,
@@ -30,8 +22,8 @@ pub(super) struct DumpRows<R> {
 }
 
 impl<R: BufRead> DumpRows<R> {
-    pub(super) fn new(input: R, delimiter: u8, enclosure: Enclosure) -> Self {
-        DumpRows { input, delimiter, enclosure, lines_read: 0, has_crlf: false, has_ended: false }
+    pub(super) fn new(input: R, dialect: Dialect) -> Self {
+        DumpRows { input, dialect, lines_read: 0, has_crlf: false, has_ended: false }
     }
 
     /// Returns the bytes before the next line break that is not escaped, or `None` at the end of the input.
@@ -55,7 +47,7 @@ impl<R: BufRead> DumpRows<R> {
                 line = match line.strip_suffix(b"\r") {
                     Some(line) => line,
                     // MySQL escapes only the first character of its line terminator.
-                    None if self.enclosure == Enclosure::Quotes => continue,
+                    None if self.dialect.quotes == Some(Quotes::Mysql) => continue,
                     None => line,
                 };
             }
@@ -67,7 +59,7 @@ impl<R: BufRead> DumpRows<R> {
 }
 
 impl<R: BufRead + Send> Rows for DumpRows<R> {
-    fn read(&mut self) -> io::Result<Option<Row>> {
+    fn read(&mut self, _: &mut Signs) -> io::Result<Option<Row>> {
         loop {
             let first_line = self.lines_read + 1;
             let Some(source) = self.read_source()? else { return Ok(None) };
@@ -82,7 +74,7 @@ impl<R: BufRead + Send> Rows for DumpRows<R> {
                 )));
             }
             if source != END_OF_DATA {
-                return Ok(Some(Row::new(first_line, split(&source, self.delimiter, self.enclosure))));
+                return Ok(Some(Row::new(first_line, split(&source, self.dialect))));
             }
             self.has_ended = true;
         }
@@ -94,21 +86,10 @@ pub(super) fn ends_with_escape(bytes: &[u8]) -> bool {
     bytes.iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 1
 }
 
-/// Returns whether `line` has backslashes, and a database could have written them as escapes.
-pub(super) fn has_escapes(line: &[u8], delimiter: u8) -> bool {
-    if !line.contains(&b'\\') {
-        return false;
-    }
-    // A final backslash escapes the line break, for which the delimiter stands in.
-    let mut terminated = line.to_vec();
-    terminated.push(delimiter);
-    line == END_OF_DATA || !matches!(split(&terminated, delimiter, Enclosure::None), Err(RecordError::UnknownEscape))
-}
-
-fn split(mut rest: &[u8], delimiter: u8, enclosure: Enclosure) -> Result<Vec<Option<String>>, RecordError> {
+fn split(mut rest: &[u8], dialect: Dialect) -> Result<Vec<Option<String>>, RecordError> {
     let mut fields = Vec::new();
     while fields.len() < MAX_FIELDS {
-        fields.push(take_field(&mut rest, delimiter, enclosure)?);
+        fields.push(take_field(&mut rest, dialect)?);
         if rest.split_off_first().is_none() {
             return Ok(fields);
         }
@@ -117,41 +98,42 @@ fn split(mut rest: &[u8], delimiter: u8, enclosure: Enclosure) -> Result<Vec<Opt
 }
 
 /// Removes and decodes the bytes before the next delimiter.
-fn take_field(rest: &mut &[u8], delimiter: u8, enclosure: Enclosure) -> Result<Option<String>, RecordError> {
+fn take_field(rest: &mut &[u8], dialect: Dialect) -> Result<Option<String>, RecordError> {
     if let Some(after) = rest.strip_prefix(NULL)
-        && after.first().is_none_or(|next| *next == delimiter)
+        && after.first().is_none_or(|next| *next == dialect.delimiter)
     {
         *rest = after;
         return Ok(None);
     }
-    let is_enclosed = enclosure == Enclosure::Quotes && rest.starts_with(b"\"");
-    let end = if is_enclosed { b'"' } else { delimiter };
+    let is_enclosed = dialect.quotes == Some(Quotes::Mysql) && rest.starts_with(b"\"");
+    let end = if is_enclosed { b'"' } else { dialect.delimiter };
     *rest = rest.split_at(usize::from(is_enclosed)).1;
     let mut field = Vec::new();
     while let Some((&byte, after)) = rest.split_first()
         && byte != end
     {
         *rest = after;
-        field.push(if byte == b'\\' { take_escape(rest, delimiter, enclosure)? } else { byte });
+        field.push(if byte == b'\\' { take_escape(rest, dialect)? } else { byte });
     }
-    if is_enclosed && (rest.split_off_first().is_none() || rest.first().is_some_and(|next| *next != delimiter)) {
+    if is_enclosed && (rest.split_off_first().is_none() || rest.first().is_some_and(|next| *next != dialect.delimiter))
+    {
         return Err(RecordError::MysqlQuoting);
     }
     String::from_utf8(field).map(Some).map_err(|_| RecordError::NotUtf8)
 }
 
 /// Removes and decodes the bytes that follow a backslash.
-fn take_escape(rest: &mut &[u8], delimiter: u8, enclosure: Enclosure) -> Result<u8, RecordError> {
+fn take_escape(rest: &mut &[u8], dialect: Dialect) -> Result<u8, RecordError> {
     match *rest {
         // Only PostgreSQL has octal escapes.
-        [b'0', ..] if enclosure == Enclosure::Quotes => return take_number(rest, 8, 1),
+        [b'0', ..] if dialect.quotes == Some(Quotes::Mysql) => return take_number(rest, 8, 1),
         [b'0', b'0'..=b'7', ..] => return Err(RecordError::AmbiguousOctal),
         [b'0'..=b'7', ..] => return take_number(rest, 8, 3),
         _ => {}
     }
     match rest.split_off_first().copied() {
-        Some(byte) if byte == delimiter || matches!(byte, b'\\' | b'\n' | b'\r' | b'\t') => Ok(byte),
-        Some(b'"') if enclosure == Enclosure::Quotes => Ok(b'"'),
+        Some(byte) if byte == dialect.delimiter || matches!(byte, b'\\' | b'\n' | b'\r' | b'\t') => Ok(byte),
+        Some(b'"') if dialect.quotes == Some(Quotes::Mysql) => Ok(b'"'),
         Some(b'b') => Ok(0x08),
         Some(b'f') => Ok(0x0c),
         Some(b'n') => Ok(b'\n'),

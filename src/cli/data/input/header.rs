@@ -1,6 +1,6 @@
 //! Finds the row of a table that names its columns.
 
-use super::csv::Quotes;
+use super::dialect::{Dialect, Signs};
 use super::numbers::json_number;
 use super::record::{MAX_SHOWN_CHARACTERS, RecordError};
 use super::row::{Row, Rows};
@@ -17,7 +17,6 @@ pub(super) struct Header {
     pub(super) names: Vec<String>,
     /// Whether rows with text precede the header.
     pub(super) has_title: bool,
-    has_later_row: bool,
 }
 
 /// How a row below the header compares with it.
@@ -52,22 +51,27 @@ enum HeaderError {
 impl Header {
     /// Reads up to the first row that has the columns of `template`, and more columns than the rows above it. Otherwise it
     /// can be data, such as `ID,Indonesia` below `code,name`. Returns `None` if the input has no text.
-    pub(super) fn find(rows: &mut dyn Rows, quotes: Quotes, template: &KeyTemplate) -> io::Result<Option<Header>> {
+    pub(super) fn find(
+        rows: &mut dyn Rows,
+        dialect: Dialect,
+        signs: &mut Signs,
+        template: &KeyTemplate,
+    ) -> io::Result<Option<Header>> {
         // The widest of the other rows is most likely the intended header.
         let mut widest: Option<(usize, io::Error)> = None;
         for _ in 0..=MAX_TITLE_ROWS {
-            let Some(row) = rows.read()? else { break };
+            let Some(row) = rows.read(signs)? else { break };
             let line = row.first_line;
-            match names_of(row, quotes, template) {
+            match names_of(row, dialect, template) {
                 Ok(names) if names.iter().all(String::is_empty) => {}
                 Ok(names) => {
                     let width = names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
                     if widest.as_ref().is_some_and(|(other, _)| width <= *other) {
                         continue;
                     }
-                    let header = Header { line, names, has_title: widest.is_some(), has_later_row: false };
+                    let header = Header { line, names, has_title: widest.is_some() };
                     let Err(error) = template.fields().try_for_each(|name| header.position(name).map(drop)) else {
-                        rows.end_header();
+                        rows.end_header(header.names.len());
                         return Ok(Some(header));
                     };
                     widest = Some((width, error));
@@ -89,9 +93,8 @@ impl Header {
     }
 
     /// Returns how a later row compares with the header. Fails if it is another header, because then the rows after it have
-    /// other columns. It must see every row that has text.
-    pub(super) fn compare(&mut self, row: &Row, template: &KeyTemplate) -> io::Result<Likeness> {
-        let is_first = !std::mem::replace(&mut self.has_later_row, true);
+    /// other columns.
+    pub(super) fn compare(&self, row: &Row, rows_before: usize, template: &KeyTemplate) -> io::Result<Likeness> {
         let Ok(fields) = &row.fields else { return Ok(Likeness::Data) };
         // Each of several concatenated files can start with a byte-order mark, which hides the quotes after it.
         let texts = Vec::from_iter(fields.iter().map(|field| {
@@ -113,7 +116,7 @@ impl Header {
         let distance = row.first_line.saturating_sub(self.line);
         let is_spelled_better = template.fields().all(|name| texts.contains(&name.trim()))
             && !template.fields().all(|name| self.names.iter().any(|column| column == name.trim()));
-        let follows_title = ((is_first && distance > 1) || is_spelled_better)
+        let follows_title = ((rows_before == 0 && distance > 1) || is_spelled_better)
             && distance <= MAX_TITLE_ROWS
             && texts.iter().all(|text| json_number(text).is_none());
         if has_all_names || follows_title {
@@ -136,12 +139,12 @@ impl Header {
     }
 }
 
-fn names_of(row: Row, quotes: Quotes, template: &KeyTemplate) -> Result<Vec<String>, HeaderError> {
+fn names_of(row: Row, dialect: Dialect, template: &KeyTemplate) -> Result<Vec<String>, HeaderError> {
     let fields = row.fields?;
     // Databases write no header by default, and a template such as {1} could match the first row.
     let has_numeric_name = template.fields().any(|name| name.parse::<u64>().is_ok());
     let is_data = |field: &Option<String>| field.as_ref().is_none_or(|name| name.contains('\r'));
-    if quotes.is_dump() && (has_numeric_name || fields.iter().any(is_data)) {
+    if dialect.is_dump() && (has_numeric_name || fields.iter().any(is_data)) {
         return Err(HeaderError::Absent);
     }
     Ok(fields.into_iter().map(|name| name.unwrap_or_default().trim().to_owned()).collect())

@@ -93,7 +93,11 @@ impl<R: BufRead> JsonRecords<R> {
         let Err(error) = serde_json::from_str::<IgnoredAny>(text) else { return Ok(()) };
         // The parser counts lines from the start of the value.
         let line = if error.line() == 1 { "at ".into() } else { format!("at line {} ", first_line + error.line() - 1) };
-        Err(RecordError::Json(error.to_string().replace(&format!("at line {} ", error.line()), &line)))
+        let problem = error.to_string().replace(&format!("at line {} ", error.line()), &line);
+        let rest = text.lines().nth(error.line() - 1).and_then(|line| line.get(error.column().saturating_sub(1)..));
+        let is_not_finite = rest.is_some_and(|rest| rest.starts_with("NaN") || rest.starts_with("Infinity"));
+        let remedy = if is_not_finite { "; JSON has no NaN or Infinity, so write null" } else { "" };
+        Err(RecordError::Json(problem + remedy))
     }
 }
 
@@ -140,7 +144,7 @@ fn parse(json: Vec<u8>, template: Option<&KeyTemplate>) -> Result<Record, Record
         return Err(RecordError::ExportWithTemplate);
     }
     let key = template.record_key(|name| {
-        let field = find(&fields, name).ok_or_else(|| RecordError::MissingField(name.to_owned()))?;
+        let field = find(&fields, name).ok_or_else(|| RecordError::field(name, "is missing"))?;
         key_text(name, &field)
     })?;
     NewValue::from_bytes(key, json, Some(JSON)).map(Record::New)
@@ -201,15 +205,17 @@ fn key_and_value(mut fields: Fields) -> Result<NewValue, RecordError> {
     value.options.metadata = take(&mut fields, "metadata", "must be an object of strings")?.unwrap_or_default();
     check_metadata(&value.options.metadata)?;
     value.options.headers = take(&mut fields, "headers", "must be an object of strings")?.unwrap_or_default();
-    value.options.ttl = match take(&mut fields, "ttl", "must be whole seconds, or a duration such as \"10m\"")? {
+    let ttl = take(&mut fields, "ttl", "must be whole seconds, a duration such as \"10m\", or \"none\"");
+    if !fields.is_empty() {
+        let names = format!("{:?}", fields.keys());
+        return Err(RecordError::UnknownFields(format!("{names:.MAX_SHOWN_CHARACTERS$}")));
+    }
+    value.options.ttl = match ttl? {
         Some(TimeToLive::Seconds(seconds)) => Some(seconds.0.to_string()),
         Some(TimeToLive::Text(duration)) => Some(duration.0),
         None => None,
     };
-    match fields.into_keys().next() {
-        Some(name) => Err(RecordError::UnknownField(format!("{name:.MAX_SHOWN_CHARACTERS$}"))),
-        None => Ok(value),
-    }
+    Ok(value)
 }
 
 /// Refuses metadata that would change when it is sent in HTTP headers.

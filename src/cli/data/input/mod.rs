@@ -1,6 +1,7 @@
 //! Reads the input of `dunlin import`: JSON, CSV, a database dump or a directory.
 
 mod csv;
+mod dialect;
 mod directory;
 mod dump;
 mod duplicates;
@@ -16,4 +17,3 @@ mod table;
 mod template;
 #[cfg(test)]
 mod tests;
-mod totals;

@@ -2,6 +2,7 @@
 
 use super::record::RecordError;
 use dunlin_model::filter::JsonText;
+use std::collections::BTreeMap;
 
 /// The separators of thousands that are never a decimal mark.
 const GROUP_SEPARATORS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '\u{2019}'];
@@ -18,38 +19,29 @@ pub(super) enum Decimal {
     Comma,
 }
 
-/// A reader of the numbers of one table, which must all have the same decimal mark.
-pub(super) struct Numbers {
+/// Converts a field of the column `name`. An empty one becomes null.
+///
+/// Unless the mark is `given`, it is the first that a number of the column has `shown`.
+pub(super) fn convert(
+    name: &str,
+    field: &str,
     given: Option<Decimal>,
-    seen: Option<Decimal>,
-}
-
-impl Numbers {
-    pub(super) fn new(given: Option<Decimal>) -> Numbers {
-        Numbers { given, seen: None }
+    shown: &mut BTreeMap<String, Decimal>,
+) -> Result<JsonText, RecordError> {
+    let field = field.trim();
+    if field.is_empty() {
+        return Ok(serde_json::Value::Null.into());
     }
-
-    /// Converts a field of the column `name`. An empty one becomes null.
-    pub(super) fn convert(&mut self, name: &str, field: &str) -> Result<JsonText, RecordError> {
-        let field = field.trim();
-        if field.is_empty() {
-            return Ok(serde_json::Value::Null.into());
-        }
-        let shown = || format!("{field:.MAX_SHOWN_CHARACTERS$}");
-        let invalid = || RecordError::NotNumber { name: name.to_owned(), text: shown() };
-        let ambiguous = || RecordError::AmbiguousDecimal { name: name.to_owned(), text: shown() };
-        if let Some(decimal) = self.given {
-            return decimal.parse(field).ok_or_else(invalid);
-        }
-        let (decimal, number) = match (Decimal::Point.parse(field), Decimal::Comma.parse(field)) {
-            (None, None) => return Err(invalid()),
-            (Some(one), Some(other)) if one == other => return Ok(one),
-            (Some(_), Some(_)) => return Err(ambiguous()),
-            (Some(number), None) => (Decimal::Point, number),
-            (None, Some(number)) => (Decimal::Comma, number),
-        };
-        if *self.seen.get_or_insert(decimal) == decimal { Ok(number) } else { Err(ambiguous()) }
-    }
+    let text = || format!("{field:.MAX_SHOWN_CHARACTERS$}");
+    let parse = |mark: Decimal| mark.parse(field).filter(|_| given.is_none_or(|given| given == mark));
+    let mark = match (parse(Decimal::Point), parse(Decimal::Comma)) {
+        (None, None) => return Err(RecordError::NotNumber { name: name.to_owned(), text: text() }),
+        (Some(one), Some(other)) if one == other => return Ok(one),
+        (Some(_), Some(_)) => shown.get(name).copied(),
+        (Some(_), None) => Some(*shown.entry(name.to_owned()).or_insert(Decimal::Point)),
+        (None, Some(_)) => Some(*shown.entry(name.to_owned()).or_insert(Decimal::Comma)),
+    };
+    mark.and_then(parse).ok_or_else(|| RecordError::AmbiguousDecimal { name: name.to_owned(), text: text() })
 }
 
 impl Decimal {
@@ -63,6 +55,7 @@ impl Decimal {
             None => ("", text.strip_prefix('+').unwrap_or(text)),
         };
         let (whole, fraction) = digits.split_at(digits.find(mark).unwrap_or(digits.len()));
+        let whole = if whole.is_empty() && !fraction.is_empty() { "0" } else { whole };
         let mut groups = whole.split(|character| character == other_mark || GROUP_SEPARATORS.contains(&character));
         let first = groups.next()?;
         let mut number = format!("{sign}{first}");
@@ -75,6 +68,13 @@ impl Decimal {
         number.push_str(&fraction.replacen(mark, ".", 1));
         json_number(&number).filter(|_| !first.starts_with('-'))
     }
+}
+
+/// Returns the number in a field such as `$1,200.50` or `5,5 EUR`, or else 0. It prefers a decimal point.
+pub(super) fn amount(field: &str) -> f64 {
+    let text = field.trim_matches(|character: char| !character.is_ascii_digit() && character != '-');
+    let number = Decimal::Point.parse(text).or_else(|| Decimal::Comma.parse(text));
+    number.and_then(|number| number.as_str().parse().ok()).unwrap_or_default()
 }
 
 /// Returns `text` if it is a number in the syntax of JSON.

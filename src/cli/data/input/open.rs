@@ -1,16 +1,16 @@
 //! Opens the input and determines its format.
 
-use super::csv::Quotes;
+use super::dialect::{Ambiguous, Dialect, Quotes, Signs};
 use super::directory::{Directory, PATH_FIELD};
-use super::duplicates::Duplicates;
+use super::duplicates::unique;
 use super::header::{Header, MAX_TITLE_ROWS};
 use super::json::JsonRecords;
 use super::json_values::MAX_VALUE_BYTES;
-use super::numbers::{Decimal, Numbers};
-use super::record::{Location, Record};
+use super::record::{Location, Record, RecordError, Records};
 use super::signatures::{self, Unsupported};
-use super::table::{TableRecords, Totals, rows_of};
+use super::table::{TableArgs, TableRecords, rows_of};
 use super::template::KeyTemplate;
+use crate::process::paths::with_path;
 use clap::{Args, ValueEnum};
 use dunlin_host::text::{Encoding, decoded};
 use flate2::read::MultiGzDecoder;
@@ -31,9 +31,6 @@ const MAX_DETECTION_BYTES: usize = 256 << 10;
 /// The delimiters that need no option.
 const DELIMITERS: [u8; 4] = *b",;\t|";
 
-/// The records in input order. An error means that the rest of the input cannot be read.
-pub(crate) type Records = Box<dyn Iterator<Item = io::Result<(Location, Record)>> + Send>;
-
 /// The options that describe the input.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct InputArgs {
@@ -52,21 +49,14 @@ pub(crate) struct InputArgs {
     /// Character between CSV fields, or "tab" [default: the comma, semicolon, tab or | of the header]
     #[arg(long, value_name = "CHARACTER", value_parser = parse_delimiter)]
     delimiter: Option<u8>,
-    /// Meaning of quotes and backslashes [default: like csv, but an empty field or another ambiguous row is an error]
+    /// Meaning of quotes and backslashes [default: like postgres, unless the input shows otherwise]
     #[arg(long)]
     quotes: Option<Quotes>,
-    /// CSV columns to store as JSON numbers instead of strings
-    #[arg(long, value_name = "COLUMN,...", value_delimiter = ',')]
-    numbers: Vec<String>,
-    /// Decimal mark of those columns [default: either, but an ambiguous number such as 1,234 or 1.234 is an error]
-    #[arg(long, requires = "numbers")]
-    decimal: Option<Decimal>,
+    #[command(flatten)]
+    table: TableArgs,
     /// Keep the last of the records that have the same key, instead of failing
     #[arg(long)]
     allow_duplicates: bool,
-    /// Store a CSV row that looks like the totals of its table, instead of failing
-    #[arg(long)]
-    allow_totals: bool,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -87,8 +77,6 @@ struct Text {
 /// Why nothing can be imported.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OpenError {
-    #[error("{0}: {1}")]
-    Path(PathBuf, io::Error),
     #[error(transparent)]
     Read(#[from] io::Error),
     #[error(transparent)]
@@ -107,8 +95,8 @@ pub(crate) enum OpenError {
 
 impl InputArgs {
     /// Opens the input. Blocks until its first line has arrived.
-    pub(crate) fn open(&self) -> Result<Records, OpenError> {
-        let named = |error| OpenError::Path(self.file.clone(), error);
+    pub(crate) fn open(&self) -> Result<Records<'static>, OpenError> {
+        let named = |error| with_path(&self.file, &error);
         if self.file.as_os_str() == "-" {
             return self.open_file(io::stdin().as_fd().try_clone_to_owned()?.into());
         }
@@ -126,67 +114,77 @@ impl InputArgs {
         Ok(Box::new(Directory::open(&self.file, self.key.clone()).map_err(named)?.map(Ok)))
     }
 
-    /// Reads a table twice if it can, because a late row can show that the earlier ones would be misread.
-    fn open_file(&self, mut file: File) -> Result<Records, OpenError> {
-        if file.metadata()?.is_file() {
+    /// Checks a table before it is imported, if it can be read again. A late row can show how to read the earlier ones, so
+    /// the check is repeated until it finds nothing new.
+    fn open_file(&self, mut file: File) -> Result<Records<'static>, OpenError> {
+        let mut signs = Signs::default();
+        while file.metadata()?.is_file() {
             let position = file.stream_position()?;
             let text = Text::open(Box::new(file.try_clone()?), self.encoding)?;
-            if matches!(self.format_of(&text.start), Format::Csv) {
-                check_table(self.records(text)?)?;
-            }
+            let mut table = if self.is_table(&text) { self.open_table(text, signs.clone())? } else { None };
+            let checked = table.as_mut().map_or(Ok(()), |table| self.check_table(table));
             file.seek(SeekFrom::Start(position))?;
+            let Some(table) = table.filter(|table| table.signs != signs) else {
+                checked.map_err(OpenError::Checked)?;
+                break;
+            };
+            signs = table.signs;
         }
-        self.open_stream(Box::new(file))
+        self.open_stream(Box::new(file), signs)
     }
 
-    pub(super) fn open_stream(&self, input: Box<dyn Read + Send>) -> Result<Records, OpenError> {
-        self.records(Text::open(input, self.encoding)?)
-    }
-
-    fn records(&self, text: Text) -> Result<Records, OpenError> {
-        let records = self.parse(text)?;
-        if self.allow_duplicates {
-            return Ok(records);
-        }
-        let mut duplicates = Duplicates::default();
-        Ok(Box::new(records.map(move |record| duplicates.check(record?))))
-    }
-
-    fn parse(&self, mut text: Text) -> Result<Records, OpenError> {
-        match self.format_of(&text.start) {
-            Format::Jsonl if self.has_csv_options() => Err(OpenError::NotCsv),
-            Format::Jsonl => {
-                let mut records = JsonRecords::new(text.into_reader(), self.key.clone(), MAX_VALUE_BYTES);
-                Ok(Box::new(iter::from_fn(move || records.read().transpose())))
-            }
-            Format::Csv => {
-                let template = self.key.clone().ok_or(OpenError::MissingTemplate)?;
-                let delimiter = self.find_delimiter(&mut text, &template)?;
-                let quotes = self.quotes_for(delimiter);
-                let rows = rows_of(text.into_reader(), delimiter, quotes);
-                let numbers = Numbers::new(self.decimal);
-                let totals = if self.allow_totals { Totals::Store } else { Totals::Refuse };
-                let Some(mut records) = TableRecords::new(rows, quotes, template, &self.numbers, numbers, totals)?
-                else {
-                    return Ok(Box::new(iter::empty()));
-                };
-                Ok(Box::new(iter::from_fn(move || records.read().transpose())))
+    /// Fails if the table cannot be read to its end, or needs another option, without which other rows can be misread too.
+    fn check_table(&self, table: &mut TableRecords) -> Result<(), String> {
+        let mut checked = Ok(());
+        for record in self.records(|| table.read()) {
+            // A later row may settle what is ambiguous, so only other problems end the check.
+            let (problem, is_ambiguous) = match record {
+                Ok((location, Record::Invalid(error))) if error.needs_option() => {
+                    (format!("{location}: {error}"), matches!(error, RecordError::AmbiguousDecimal { .. }))
+                }
+                Ok(_) => continue,
+                Err(error) => (error.to_string(), error.downcast::<Ambiguous>().is_ok()),
+            };
+            checked = checked.and(Err(problem));
+            if !is_ambiguous {
+                break;
             }
         }
+        checked
     }
 
-    fn format_of(&self, start: &[u8]) -> Format {
-        if let Some(format) = self.format {
-            return format;
+    pub(super) fn open_stream(&self, input: Box<dyn Read + Send>, signs: Signs) -> Result<Records<'static>, OpenError> {
+        let text = Text::open(input, self.encoding)?;
+        if self.is_table(&text) {
+            let mut table = self.open_table(text, signs)?;
+            return Ok(self.records(move || table.as_mut().map_or(Ok(None), TableRecords::read)));
         }
-        let starts_like_json = matches!(start.trim_ascii_start(), [b'{' | b'[', ..]);
-        match self.extension().as_str() {
+        if self.has_csv_options() {
+            return Err(OpenError::NotCsv);
+        }
+        let mut records = JsonRecords::new(text.into_reader(), self.key.clone(), MAX_VALUE_BYTES);
+        Ok(self.records(move || records.read()))
+    }
+
+    fn records<'a>(&self, mut read: impl FnMut() -> io::Result<Option<(Location, Record)>> + Send + 'a) -> Records<'a> {
+        let records = Box::new(iter::from_fn(move || read().transpose()));
+        if self.allow_duplicates { records } else { unique(records) }
+    }
+
+    fn open_table(&self, mut text: Text, signs: Signs) -> Result<Option<TableRecords>, OpenError> {
+        let template = self.key.clone().ok_or(OpenError::MissingTemplate)?;
+        let dialect = self.dialect(self.find_delimiter(&mut text, &template)?);
+        Ok(TableRecords::new(text.into_reader(), dialect, template, self.table.clone(), signs)?)
+    }
+
+    fn is_table(&self, text: &Text) -> bool {
+        let starts_like_json = matches!(text.start.trim_ascii_start(), [b'{' | b'[', ..]);
+        match (self.format, self.extension().as_str()) {
+            (Some(format), _) => matches!(format, Format::Csv),
             // An export can have any file name.
-            _ if self.key.is_none() && starts_like_json => Format::Jsonl,
-            "csv" | "tsv" => Format::Csv,
-            "json" | "jsonl" | "ndjson" => Format::Jsonl,
-            _ if self.key.is_none() || starts_like_json => Format::Jsonl,
-            _ => Format::Csv,
+            (None, "csv" | "tsv") => self.key.is_some() || !starts_like_json,
+            (None, "json" | "jsonl" | "ndjson") => false,
+            (None, _) => self.key.is_some() && !starts_like_json,
         }
     }
 
@@ -200,9 +198,10 @@ impl InputArgs {
         let candidates = || DELIMITERS.into_iter().chain([usual]);
         for _ in 0..=MAX_TITLE_ROWS {
             let width = |delimiter: u8| {
-                let quotes = self.quotes_for(delimiter);
-                let mut rows = rows_of(Cursor::new(text.start.clone()), delimiter, quotes);
-                Some((Header::find(rows.as_mut(), quotes, template).ok()??.names.len(), delimiter))
+                let dialect = self.dialect(delimiter);
+                let mut rows = rows_of(Cursor::new(text.start.clone()), dialect, &Signs::default());
+                let header = Header::find(rows.as_mut(), dialect, &mut Signs::default(), template).ok()??;
+                Some((header.names.len(), delimiter))
             };
             if let Some((_, delimiter)) = candidates().filter_map(width).max_by_key(|(width, _)| *width) {
                 return Ok(delimiter);
@@ -215,14 +214,8 @@ impl InputArgs {
         Ok(candidates().max_by_key(count).unwrap_or(usual))
     }
 
-    fn quotes_for(&self, delimiter: u8) -> Quotes {
-        match (self.quotes, delimiter, self.extension() == "csv") {
-            (Some(quotes), ..) => quotes,
-            (None, b'\t', false) => Quotes::Unknown,
-            (None, b'\t', true) => Quotes::AssumedCsv,
-            (None, b',', _) | (None, _, true) => Quotes::DefaultCsv,
-            (None, _, false) => Quotes::AssumedCsv,
-        }
+    fn dialect(&self, delimiter: u8) -> Dialect {
+        Dialect { delimiter, quotes: self.quotes, is_named_csv: self.extension() == "csv" }
     }
 
     /// Returns the extension that precedes any `.gz`.
@@ -233,19 +226,17 @@ impl InputArgs {
     }
 
     fn has_csv_options(&self) -> bool {
-        self.delimiter.is_some() || self.quotes.is_some() || !self.numbers.is_empty()
+        self.delimiter.is_some() || self.quotes.is_some() || !self.table.numbers.is_empty()
     }
 }
 
 impl Text {
     /// Reads the first line that is not blank. Fails if it shows that the input cannot be imported.
-    fn open(mut input: Box<dyn Read + Send>, encoding: Option<&'static Encoding>) -> Result<Text, OpenError> {
-        let mut magic = Vec::new();
-        input.by_ref().take(GZIP_MAGIC.len() as u64).read_to_end(&mut magic)?;
-        let is_gzip = magic == GZIP_MAGIC;
-        let input = Cursor::new(magic).chain(input);
-        let input: Box<dyn Read + Send> = if is_gzip { Box::new(MultiGzDecoder::new(input)) } else { Box::new(input) };
-        let bytes = Text::with_first_line(input)?;
+    fn open(input: Box<dyn Read + Send>, encoding: Option<&'static Encoding>) -> Result<Text, OpenError> {
+        let mut bytes = Text::with_first_line(input)?;
+        if bytes.start.starts_with(&GZIP_MAGIC) {
+            bytes = Text::with_first_line(Box::new(MultiGzDecoder::new(bytes.into_reader())))?;
+        }
         signatures::check_bytes(&bytes.start)?;
         let text = Text::with_first_line(Box::new(decoded(bytes.into_reader(), encoding)))?;
         signatures::check_text(&text.start)?;
@@ -276,20 +267,6 @@ impl Text {
         }
         Ok(self.start.len() > length)
     }
-}
-
-/// Fails if the table cannot be read to its end, or needs another option.
-fn check_table(records: Records) -> Result<(), OpenError> {
-    for record in records {
-        match record {
-            Ok((location, Record::Invalid(error))) if error.needs_option() => {
-                return Err(OpenError::Checked(format!("{location}: {error}")));
-            }
-            Ok(_) => {}
-            Err(error) => return Err(OpenError::Checked(error.to_string())),
-        }
-    }
-    Ok(())
 }
 
 fn parse_encoding(label: &str) -> Result<&'static Encoding, &'static str> {

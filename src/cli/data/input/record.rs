@@ -22,6 +22,9 @@ pub(crate) enum Location {
     File(PathBuf),
 }
 
+/// The records in input order. An error means that the rest of the input cannot be read.
+pub(crate) type Records<'a> = Box<dyn Iterator<Item = io::Result<(Location, Record)>> + Send + 'a>;
+
 /// A JSON object, a CSV row or a file.
 pub(crate) enum Record {
     /// A line of an export, not yet decoded.
@@ -60,8 +63,6 @@ pub(crate) enum RecordError {
     Json(String),
     #[error("the text is not UTF-8, or not valid in its encoding; name the right one, as in --encoding windows-1252")]
     NotUtf8,
-    #[error("the field {0:?} is missing")]
-    MissingField(String),
     #[error("the field {name:?} {problem}")]
     InvalidField { name: String, problem: &'static str },
     #[error(
@@ -71,23 +72,25 @@ pub(crate) enum RecordError {
     #[error("the metadata {0}")]
     Metadata(AttributeError),
     #[error(
-        "unknown field {0:?}; remove it, and rename \"value\" to \"value_b64\" if that is base64. A key template would instead \
-         store the whole object, undecoded"
+        "unknown fields {0}. Convert an expiry to \"ttl\", in seconds from now or \"none\", and rename a \"value\" in base64 to \
+         \"value_b64\". Only then remove these fields"
     )]
-    UnknownField(String),
+    UnknownFields(String),
     #[error(
         "the record is from Consul, which encodes values in base64; to import them without their flags, convert the input with \
          jq '.. | objects | {{key: (.key // .Key), value_b64: (.value // .Value // \"\")}}'"
     )]
     Consul,
     #[error(
-        "the record is from etcd, which encodes keys and values in base64; to import them without their leases, convert the \
-         input with jq '.. | select(.mod_revision?) | {{key_b64: .key, value_b64: (.value // \"\")}}'"
+        "the record is from etcd, which encodes keys and values in base64; to import those that have no lease, convert the \
+         input with jq '.. | select(.mod_revision? and (.lease | not)) | {{key_b64: .key, value_b64: (.value // \"\")}}'"
     )]
     Etcd,
     #[error("the key has {0} bytes, but must have 1 to {MAX_KEY_BYTES}")]
     KeyLength(usize),
-    #[error("the row has {found} fields, but the header has {expected}")]
+    #[error(
+        "the row has {found} fields, but the header has {expected}; a field with a delimiter or line break needs quotes"
+    )]
     FieldCount { found: usize, expected: usize },
     #[error("a quoted field is not closed, follows a space, or contains an undoubled quote; the row ends on line {0}")]
     Quoting(usize),
@@ -103,11 +106,6 @@ pub(crate) enum RecordError {
     )]
     AmbiguousDecimal { name: String, text: String },
     #[error(
-        "the field {0:?} is empty, which is ambiguous: for a spreadsheet, pass --quotes csv to store \"\", and for the CSV of \
-         PostgreSQL, --quotes postgres to store null. Other database dumps need --quotes text or --quotes mysql"
-    )]
-    AmbiguousEmpty(String),
-    #[error(
         "an earlier record also has the key \"{0}\"; make the keys unique, or pass --allow-duplicates to keep only the last \
          record of each"
     )]
@@ -116,15 +114,7 @@ pub(crate) enum RecordError {
     Totals,
     #[error("the row repeats the header, but could be data; remove the row, or rename a column of the header")]
     RepeatedHeader,
-    #[error(
-        "a quote at the start of a field needs --quotes csv, --quotes text or --quotes none; skipped through line {0}"
-    )]
-    AmbiguousQuote(usize),
-    #[error(
-        "a backslash needs --quotes text or --quotes mysql if the input is a database dump, or else --quotes none or --quotes csv"
-    )]
-    AmbiguousBackslash,
-    #[error("a backslash starts no escape of a database dump; to keep backslashes, import again with --quotes none")]
+    #[error("a backslash starts no escape, so the input is not a database dump; import it without --quotes")]
     UnknownEscape,
     #[error("an escaped 0 before a digit is octal in PostgreSQL, but NUL in MySQL; export the row as JSON instead")]
     AmbiguousOctal,
@@ -165,16 +155,7 @@ impl NewValue {
 impl RecordError {
     /// Returns whether the whole input needs another option, without which other rows can be misread too.
     pub(super) fn needs_option(&self) -> bool {
-        matches!(
-            self,
-            RecordError::NotUtf8
-                | RecordError::AmbiguousQuote(_)
-                | RecordError::AmbiguousBackslash
-                | RecordError::UnknownEscape
-                | RecordError::AmbiguousDecimal { .. }
-                | RecordError::AmbiguousEmpty(_)
-                | RecordError::DuplicateKey(_)
-        )
+        matches!(self, Self::NotUtf8 | Self::UnknownEscape | Self::AmbiguousDecimal { .. } | Self::DuplicateKey(_))
     }
 
     pub(super) fn field(name: &str, problem: &'static str) -> RecordError {

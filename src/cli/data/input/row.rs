@@ -1,5 +1,6 @@
 //! The rows that CSV and database dumps have in common.
 
+use super::dialect::Signs;
 use super::record::RecordError;
 use std::io;
 
@@ -35,9 +36,9 @@ impl Row {
 
 /// Splits the input into rows and fields.
 pub(super) trait Rows: Send {
-    /// Reads the next row that is not an empty line. An error means that the rest of the input cannot be read.
-    fn read(&mut self) -> io::Result<Option<Row>>;
+    /// Reads the next row that is not an empty line, and adds what it shows to `signs`. After an error, no row can be trusted.
+    fn read(&mut self, signs: &mut Signs) -> io::Result<Option<Row>>;
 
-    /// States that the last row was the header.
-    fn end_header(&mut self) {}
+    /// States that the last row was the header, and had this many fields.
+    fn end_header(&mut self, _width: usize) {}
 }

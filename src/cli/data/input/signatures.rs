@@ -18,7 +18,7 @@ pub(crate) enum Unsupported {
     Compressed,
     #[error(
         "the input is a Redis dump; load it into Redis, and export its keys as JSON lines such as \
-         {{\"key\": \"a\", \"value\": \"b\"}}"
+         {{\"key\": \"a\", \"value\": \"b\"}}, with the seconds that a key has left as \"ttl\""
     )]
     RedisDump,
     #[error(

@@ -1,136 +1,171 @@
 //! Converts each row of CSV or of a database dump into a JSON object.
 
-use super::csv::{CsvRows, Quotes};
-use super::dump::{DumpRows, Enclosure};
+use super::csv::CsvRows;
+use super::dialect::{Dialect, Quotes, Signs};
+use super::dump::DumpRows;
 use super::header::{Header, Likeness};
-use super::numbers::{Numbers, json_number};
+use super::numbers::{self, Decimal, amount, json_number};
 use super::record::{JSON, Location, NewValue, Record, RecordError};
-use super::row::Rows;
+use super::row::{Row, Rows};
 use super::template::KeyTemplate;
-use super::totals::is_row_of_totals;
 use dunlin_model::filter::JsonText;
-use std::collections::BTreeMap;
 use std::io::{self, BufRead};
 
 const STRING_NUMBERS: &str = "numbers were stored as strings; to compare or sort them, import again and add --numbers";
 
+/// The label of a row of totals has one of these in lower case, as do `Grand Total`, `Summe` and `Gesamtergebnis`.
+const TOTAL_LABELS: [&str; 3] = ["total", "sum", "gesamt"];
+
+/// The relative error of a sum of floating-point numbers.
+const SUM_TOLERANCE: f64 = 1e-9;
+
+/// The options for the values of a table.
+#[derive(Debug, Clone, clap::Args)]
+pub(super) struct TableArgs {
+    /// CSV columns to store as JSON numbers instead of strings
+    #[arg(long, value_name = "COLUMN,...", value_delimiter = ',')]
+    pub(super) numbers: Vec<String>,
+    /// Decimal mark of those columns [default: the one that the numbers of each column show]
+    #[arg(long, requires = "numbers")]
+    decimal: Option<Decimal>,
+    /// Store a last CSV row that has the totals of its table, instead of failing
+    #[arg(long)]
+    allow_totals: bool,
+}
+
 /// A reader of the rows after the header.
 pub(super) struct TableRecords {
     rows: Box<dyn Rows>,
-    quotes: Quotes,
+    dialect: Dialect,
+    pub(super) signs: Signs,
+    /// The next row, if it has been read ahead.
+    next: Option<Row>,
+    data_rows: usize,
     columns: Vec<Column>,
     template: KeyTemplate,
-    /// The position of the column of each field of the template.
-    key_columns: BTreeMap<String, usize>,
-    numbers: Numbers,
-    totals: Totals,
+    args: TableArgs,
     header: Header,
-    /// The notes that remain to be returned, once the rows have ended.
-    notes: Option<std::vec::IntoIter<String>>,
-}
-
-/// What happens to a row that looks like the totals of the table.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Totals {
-    Refuse,
-    Store,
 }
 
 struct Column {
     name: String,
     /// The name as a JSON string.
     quoted_name: JsonText,
+    is_key: bool,
     is_number: bool,
+    sum: f64,
     /// Whether all strings that are not empty have been JSON numbers, or `None` before the first.
     looks_numeric: Option<bool>,
 }
 
-pub(super) fn rows_of(input: impl BufRead + Send + 'static, delimiter: u8, quotes: Quotes) -> Box<dyn Rows> {
-    match quotes {
-        Quotes::Text => Box::new(DumpRows::new(input, delimiter, Enclosure::None)),
-        Quotes::Mysql => Box::new(DumpRows::new(input, delimiter, Enclosure::Quotes)),
-        _ => Box::new(CsvRows::new(input, delimiter, quotes)),
+pub(super) fn rows_of(input: impl BufRead + Send + 'static, dialect: Dialect, signs: &Signs) -> Box<dyn Rows> {
+    if dialect.is_dump() {
+        return Box::new(DumpRows::new(input, dialect));
     }
+    Box::new(CsvRows::new(input, dialect, signs))
 }
 
 impl TableRecords {
     /// Reads the header, or returns `None` if the input has no text. Fails if the header repeats a name, or lacks a column
-    /// of `template` or `number_columns`.
+    /// of `template` or `args`.
     pub(super) fn new(
-        mut rows: Box<dyn Rows>,
-        quotes: Quotes,
+        input: impl BufRead + Send + 'static,
+        dialect: Dialect,
         template: KeyTemplate,
-        number_columns: &[String],
-        numbers: Numbers,
-        totals: Totals,
+        args: TableArgs,
+        mut signs: Signs,
     ) -> io::Result<Option<Self>> {
-        let Some(header) = Header::find(rows.as_mut(), quotes, &template)? else { return Ok(None) };
+        let mut rows = rows_of(input, dialect, &signs);
+        let Some(header) = Header::find(rows.as_mut(), dialect, &mut signs, &template)? else {
+            return Ok(None);
+        };
         header.check_unique()?;
-        let key_columns = template.fields().map(|name| Ok((name.to_owned(), header.position(name)?)));
-        let key_columns = key_columns.collect::<io::Result<_>>()?;
-        let positions = number_columns.iter().map(|name| header.position(name)).collect::<io::Result<Vec<_>>>()?;
-        let columns = header.names.clone().into_iter().enumerate().map(|(position, name)| Column {
+        let keys = template.fields().map(|name| header.position(name)).collect::<io::Result<Vec<_>>>()?;
+        let numbers = args.numbers.iter().map(|name| header.position(name)).collect::<io::Result<Vec<_>>>()?;
+        let columns = Vec::from_iter(header.names.iter().enumerate().map(|(position, name)| Column {
+            name: name.clone(),
             quoted_name: name.as_str().into(),
-            name,
-            is_number: positions.contains(&position),
+            is_key: keys.contains(&position),
+            is_number: numbers.contains(&position),
+            sum: 0.0,
             looks_numeric: None,
-        });
-        Ok(Some(TableRecords {
-            rows,
-            quotes,
-            columns: columns.collect(),
-            template,
-            key_columns,
-            numbers,
-            totals,
-            header,
-            notes: None,
-        }))
+        }));
+        Ok(Some(Self { rows, dialect, signs, next: None, data_rows: 0, columns, template, args, header }))
     }
 
     /// Reads the next row that has text. Fails if the row exceeds the limits, or shows that earlier ones may be misread.
     pub(super) fn read(&mut self) -> io::Result<Option<(Location, Record)>> {
-        while self.notes.is_none() {
-            let Some(row) = self.rows.read()? else {
-                self.notes = Some(self.final_notes().into_iter());
-                break;
-            };
-            let is_blank = |field: &Option<String>| match field {
-                Some(text) => text.trim().is_empty(),
-                None => !self.quotes.is_dump(),
-            };
-            if row.fields.as_ref().is_ok_and(|fields| fields.iter().all(is_blank)) {
-                continue;
-            }
+        while let Some(row) = self.read_row()? {
             let location = Location::Line(row.first_line);
-            let record = match self.header.compare(&row, &self.template)? {
-                Likeness::Data => row.fields.and_then(|fields| self.convert(fields)).unwrap_or_else(Record::Invalid),
-                Likeness::Copy => continue,
-                Likeness::Doubtful => Record::Invalid(RecordError::RepeatedHeader),
+            let record = match (self.header.compare(&row, self.data_rows, &self.template)?, row.fields) {
+                (Likeness::Copy, _) => continue,
+                (Likeness::Doubtful, _) => Err(RecordError::RepeatedHeader),
+                (Likeness::Data, Ok(fields)) if self.is_row_count(&fields) && self.has_ended()? => continue,
+                (Likeness::Data, Ok(fields)) if self.add_to_sums(&fields) && self.has_ended()? => {
+                    Err(RecordError::Totals)
+                }
+                (Likeness::Data, fields) => fields.and_then(|fields| self.convert(fields)),
             };
-            return Ok(Some((location, record)));
+            self.data_rows += 1;
+            return Ok(Some((location, record.unwrap_or_else(Record::Invalid))));
         }
-        Ok(self.notes.as_mut().and_then(Iterator::next).map(|note| (Location::Line(1), Record::Note(note))))
+        Ok(self.take_note().map(|note| (Location::Line(1), Record::Note(note))))
     }
 
-    fn final_notes(&self) -> Vec<String> {
-        let mut notes = Vec::new();
-        if self.header.has_title {
-            notes.push(format!("line {} is the header, and the lines above it were skipped", self.header.line));
-        }
-        let mut numeric = Vec::new();
-        for (position, Column { name, looks_numeric, .. }) in self.columns.iter().enumerate() {
-            if *looks_numeric == Some(true)
-                && !name.is_empty()
-                && !self.key_columns.values().any(|key| *key == position)
-            {
-                numeric.push(name.as_str());
+    fn read_row(&mut self) -> io::Result<Option<Row>> {
+        let is_dump = self.dialect.is_dump();
+        let is_blank = |field: &Option<String>| field.as_ref().map_or(!is_dump, |text| text.trim().is_empty());
+        while let Some(row) = self.next.take().map(Ok).or_else(|| self.rows.read(&mut self.signs).transpose()) {
+            let row = row?;
+            if !row.fields.as_ref().is_ok_and(|fields| fields.iter().all(is_blank)) {
+                return Ok(Some(row));
             }
         }
-        if !numeric.is_empty() {
-            notes.push(format!("{STRING_NUMBERS} {:?}", numeric.join(",")));
+        Ok(None)
+    }
+
+    fn has_ended(&mut self) -> io::Result<bool> {
+        self.next = self.read_row()?;
+        Ok(self.next.is_none())
+    }
+
+    /// Returns whether the row is like the footer of `psql -A`.
+    fn is_row_count(&self, fields: &[Option<String>]) -> bool {
+        let plural = if self.data_rows == 1 { "" } else { "s" };
+        matches!(fields, [Some(text)] if *text == format!("({} row{plural})", self.data_rows))
+    }
+
+    /// Returns whether the row has a label as its key, and otherwise only the sums of two or more rows before it.
+    fn add_to_sums(&mut self, fields: &[Option<String>]) -> bool {
+        let mut has_label = false;
+        let mut are_sums = None;
+        for (column, field) in self.columns.iter_mut().zip(fields) {
+            let text = field.as_deref().unwrap_or_default().trim();
+            if column.is_key {
+                // In a column of numbers any word is a label, whatever its language.
+                has_label |= TOTAL_LABELS.iter().any(|label| text.to_lowercase().contains(label))
+                    || (column.looks_numeric == Some(true) && !text.contains(char::is_numeric));
+            } else if !matches!(text, "" | "0") {
+                let amount = amount(text);
+                are_sums = Some(are_sums != Some(false) && (column.sum - amount).abs() < amount.abs() * SUM_TOLERANCE);
+                column.sum += amount;
+            }
         }
-        notes
+        has_label && are_sums == Some(true) && self.data_rows > 1 && !self.args.allow_totals
+    }
+
+    /// Returns the next of the notes that follow the last row.
+    fn take_note(&mut self) -> Option<String> {
+        if std::mem::take(&mut self.header.has_title) {
+            return Some(format!("line {} is the header, and the lines above it were skipped", self.header.line));
+        }
+        let mut numeric = Vec::new();
+        for column in &mut self.columns {
+            if column.looks_numeric.take() == Some(true) && !column.is_key && !column.name.is_empty() {
+                numeric.push(column.name.as_str());
+            }
+        }
+        if numeric.is_empty() { None } else { Some(format!("{STRING_NUMBERS} {:?}", numeric.join(","))) }
     }
 
     fn convert(&mut self, mut fields: Vec<Option<String>>) -> Result<Record, RecordError> {
@@ -140,34 +175,25 @@ impl TableRecords {
             return Err(RecordError::FieldCount { found: fields.len(), expected });
         }
         // Nobody sees a stray space in a spreadsheet, or would find its key. The fields of other programs are exact.
-        if self.quotes.is_default() || self.quotes == Quotes::Csv {
-            for position in self.key_columns.values() {
-                if let Some(Some(text)) = fields.get_mut(*position) {
-                    *text = text.trim().to_owned();
-                }
+        for (column, field) in self.columns.iter().zip(&mut fields) {
+            if column.is_key && matches!(self.dialect.quotes, None | Some(Quotes::Csv)) {
+                *field = field.as_ref().map(|text| text.trim().to_owned());
             }
         }
-        let key = self.template.record_key(|name| {
-            match self.key_columns.get(name).and_then(|position| fields.get(*position)) {
-                Some(None) if self.quotes.has_nulls() => {
-                    Err(RecordError::field(name, "is null, so it cannot be part of a key"))
-                }
-                Some(field) => Ok(field.clone().unwrap_or_default().into_bytes()),
-                None => Err(RecordError::MissingField(name.to_owned())),
+        let key = self.template.record_key(|name| match fields.get(self.header.position(name)?) {
+            Some(None) if self.dialect.is_dump() => {
+                Err(RecordError::field(name, "is null, so it cannot be part of a key"))
             }
+            field => Ok(field.cloned().flatten().unwrap_or_default().into_bytes()),
         })?;
-        let is_label = |&position: &usize| {
-            is_row_of_totals(&fields, position, self.columns.get(position).and_then(|column| column.looks_numeric))
-        };
-        if self.totals == Totals::Refuse && self.key_columns.values().any(is_label) {
-            return Err(RecordError::Totals);
-        }
         NewValue::from_bytes(key, self.object_of(fields)?.into_bytes(), Some(JSON)).map(Record::New)
     }
 
     fn object_of(&mut self, fields: Vec<Option<String>>) -> Result<String, RecordError> {
         let mut object = String::from("{");
         let mut has_unnamed = false;
+        let marks = &mut self.signs.marks;
+        let has_nulls = !matches!(self.dialect.quotes, Some(Quotes::Csv | Quotes::None));
         for (column, field) in self.columns.iter_mut().zip(fields) {
             if column.name.is_empty() {
                 if field.as_ref().is_none_or(|text| text.trim().is_empty()) {
@@ -178,9 +204,8 @@ impl TableRecords {
                 }
             }
             let value = match field {
-                field if column.is_number => self.numbers.convert(&column.name, &field.unwrap_or_default())?,
-                None if self.quotes.has_nulls() => serde_json::Value::Null.into(),
-                None if self.quotes.is_default() => return Err(RecordError::AmbiguousEmpty(column.name.clone())),
+                Some(text) if column.is_number => numbers::convert(&column.name, &text, self.args.decimal, marks)?,
+                None if has_nulls || column.is_number => serde_json::Value::Null.into(),
                 field => {
                     let text = field.unwrap_or_default();
                     if !text.is_empty() && column.looks_numeric != Some(false) {

@@ -1,6 +1,7 @@
+use super::dialect::Signs;
 use super::json::JsonRecords;
-use super::open::InputArgs;
-use super::record::{Location, Record};
+use super::open::{InputArgs, OpenError};
+use super::record::{Location, Record, Records};
 use super::row::MAX_FIELDS;
 use super::template::KeyTemplate;
 use clap::Parser;
@@ -45,14 +46,28 @@ fn check(arguments: &str, input: impl AsRef<[u8]>, expected: &[&str]) {
     let bytes = Cursor::new(input.as_ref().to_vec());
     let readers: [Box<dyn Read + Send>; 2] = [Box::new(bytes.clone()), Box::new(SingleBytes(bytes))];
     for reader in readers {
-        let found = match args.open_stream(reader).and_then(|records| Ok(records.collect::<io::Result<Vec<_>>>()?)) {
-            Ok(records) => records.into_iter().map(describe).collect(),
-            Err(error) => vec![error.to_string()],
-        };
-        assert_eq!(found.len(), expected.len(), "{found:#?}");
-        for (found, expected) in found.iter().zip(expected) {
-            assert!(found.starts_with(expected), "{found}\n{expected}");
-        }
+        compare(args.open_stream(reader, Signs::default()), expected);
+    }
+}
+
+/// Like [`check`], for a file with the key column `id`.
+#[track_caller]
+fn check_file(options: &str, input: impl AsRef<[u8]>, expected: &[&str]) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, input).unwrap();
+    let arguments = format!("import {} --key {{id}} {options}", file.path().display());
+    compare(Command::parse_from(arguments.split_whitespace()).input.open(), expected);
+}
+
+#[track_caller]
+fn compare(records: Result<Records<'_>, OpenError>, expected: &[&str]) {
+    let found = match records.and_then(|records| Ok(records.collect::<io::Result<Vec<_>>>()?)) {
+        Ok(records) => records.into_iter().map(describe).collect(),
+        Err(error) => vec![error.to_string()],
+    };
+    assert_eq!(found.len(), expected.len(), "{found:#?}");
+    for (found, expected) in found.iter().zip(expected) {
+        assert!(found.starts_with(expected), "{found}\n{expected}");
     }
 }
 
@@ -87,12 +102,12 @@ fn line_with_key_and_value_is_stored_exactly_or_refused() {
         (r#"{"key":"a","value":"","content_type":"x/y"}"#, "a =  (x/y)"),
         (r#"{"key_b64":"/w==","value_b64":"eA=="}"#, r"\xff = x ()"),
         (r#"{"key":"a","siblings":[],"other":1}"#, "exported"),
-        (r#"{"key":"a","value":1,"siblings":[]}"#, r#"unknown field "siblings""#),
+        (r#"{"key":"a","value":1,"siblings":[]}"#, r#"unknown fields ["siblings"]"#),
         (r#"{"key":"a"}"#, r#"expected either "value""#),
         (r#"{"key":"a","value":"","value_b64":""}"#, r#"expected either "value""#),
         (r#"{"id":1}"#, r#"expected either "key""#),
         (r#"{"key":"","value":1}"#, "the key has 0 bytes"),
-        (r#"{"key":"a","value":1,"tll":5}"#, r#"unknown field "tll""#),
+        (r#"{"key":"a","value":1,"tll":5,"ttl":-1,"db":0}"#, r#"unknown fields ["db", "tll"]"#),
         (r#"{"key":"a","value":1,"ttl":-1}"#, r#"the field "ttl" must be"#),
         (r#"{"key":"a","value":"\ud83d"}"#, r#"the field "value" has an unpaired surrogate"#),
         (r#"{"key":"a","value":1}{}"#, "invalid JSON: trailing characters at column 22"),
@@ -139,7 +154,7 @@ fn csv_rows_have_the_number_of_their_first_line() {
             "line 6: the row has 3 fields",
             r#"line 7: the field "id" is empty"#,
             r#"line 9: 4 = {"id":"4","a":"5\" disk"}"#,
-            r#"line 10: the field "a" is empty, which is ambiguous"#,
+            r#"line 10: 5 = {"id":"5","a":null}"#,
         ];
         check("--key {id}", input.replace('\n', line_break), &expected);
     }
@@ -248,15 +263,12 @@ fn file_that_changes_after_it_was_opened_is_an_error() {
 #[test]
 fn ambiguous_quotes_are_refused() {
     let rows = "id\ta\n1\t\"x\n2\t12\"\n";
-    check(
-        "a.tsv --key {id}",
-        rows,
-        &[
-            "line 2: a quote at the start of a field needs --quotes csv, --quotes text or --quotes none; skipped through line 3",
-        ],
-    );
+    check("a.tsv --key {id}", rows, &["line 2: a quote may be a part of its field, which is ambiguous"]);
     check("a.tsv --key {id} --quotes csv", rows, &[r#"line 2: 1 = {"id":"1","a":"x\n2\t12"}"#]);
     check("a.tsv --key {id} --quotes text", rows, &[r#"line 2: 1 = {"id":"1","a":"\"x"}"#, "line 3: 2 = "]);
+    let late_sign = "id|a\n1|\"x\"\n2|5\" disk\n";
+    check("--key {id}", late_sign, &["line 3: a quote may be"]);
+    check_file("", late_sign, &[r#"line 2: 1 = {"id":"1","a":"\"x\""}"#, "line 3: 2 = "]);
     check("--key {id}", "id,a,b\n1, \"x,y\"", &["line 2: a quoted field"]);
 }
 
@@ -364,7 +376,7 @@ fn dump_that_is_not_one_table_with_a_header_is_refused() {
 #[test]
 fn ambiguous_backslashes_are_refused() {
     for field in [r"\N", r"C:\new", r"a\\b"] {
-        let refused = ["line 2: a backslash needs --quotes text"];
+        let refused = ["line 2: a backslash may start an escape"];
         check("a.tsv --key {id}", format!("id\ta\n1\t{field}\n"), &refused);
         check("--key {id} --delimiter |", format!("id|a\n1|{field}\n"), &refused);
         let kept = format!(r#"line 2: 1 = {{"id":"1","a":{field:?}}}"#);
@@ -374,24 +386,14 @@ fn ambiguous_backslashes_are_refused() {
 }
 
 #[test]
-fn empty_field_needs_the_meaning_of_its_quotes() {
-    let sample = include_str!("samples/postgres.csv");
-    for input in ["id,a\n1,\n", "id;a\r\n1;\r\n", "id|a\n1|", "id\ta\n1\t\n"] {
-        check("--key {id}", input, &[r#"line 2: the field "a" is empty, which is ambiguous"#]);
-    }
-    for (quotes, unquoted) in [("postgres", "null"), ("csv", r#""""#)] {
-        let expected = [
-            "line 2: 1 = ",
-            &format!(r#"line 5: 2 = {{"id":"2","n":{unquoted},"note":{unquoted}}}"#),
-            r#"line 6: 3 = {"id":"3","n":"0","note":""}"#,
-            r#"line 7: 4 = {"id":"4","n":"0","note":"\\N"}"#,
-            "line 8: 5 = ",
-            "line 9: 6 = ",
-            "line 10: 7 = ",
-            "line 11: 8 = ",
-            "numbers were stored as strings",
-        ];
-        check(&format!("--key {{id}} --quotes {quotes}"), sample, &expected);
+fn empty_field_without_quotes_is_null_unless_the_input_is_named_csv() {
+    for (options, empty) in [("", "null"), ("--quotes postgres", "null"), ("--quotes csv", r#""""#)] {
+        let mut expected = ["line"; 8];
+        let unquoted = format!(r#"line 5: 2 = {{"id":"2","n":null,"note":{empty}}}"#);
+        expected[1] = &unquoted;
+        expected[2] = r#"line 6: 3 = {"id":"3","n":0,"note":""}"#;
+        expected[3] = r#"line 7: 4 = {"id":"4","n":0,"note":"\\N"}"#;
+        check_file(&format!("--numbers n {options}"), include_str!("samples/postgres.csv"), &expected);
     }
 }
 
@@ -474,7 +476,7 @@ fn csv_of_mysql_needs_its_option() {
     check("--key {id} --quotes mysql", sample, &expected);
     check("--key {id} --quotes mysql", "id,a\r\n1,\"x\ny\"\r\n", &[r#"line 2: 1 = {"id":"1","a":"x\ny"}"#]);
     for field in [r"\N", r#""C:\\new""#, r#""a \"b\"""#] {
-        check("--key {id}", format!("id,a\n1,{field}\n"), &["line 2: the backslashes look like the escapes of MySQL"]);
+        check("--key {id}", format!("id,a\n1,{field}\n"), &["line 2: a backslash may start"]);
     }
     check("--key {id}", "id,a\n1,C:\\New\n2,C:\\\n", &[r#"line 2: 1 = {"id":"1","a":"C:\\New"}"#, "line 3: 2 = "]);
 }
@@ -487,6 +489,7 @@ fn decimal_mark_is_read_unless_it_is_ambiguous() {
         ("", "1,234.5", "1234.5"),
         ("", "1 234", "1234"),
         ("", "0.125", "0.125"),
+        ("", "-.500", "-0.500"),
         ("--decimal comma", "1.234", "1234"),
         ("--decimal point", "1.234", "1.234"),
     ] {
@@ -494,7 +497,7 @@ fn decimal_mark_is_read_unless_it_is_ambiguous() {
         check(&format!("--key {{id}} --numbers n {option}"), format!("id;n\n1;{field}"), &[&expected]);
     }
     let ambiguous = |text| format!(r#"line 3: the field "n" is "{text}", which is ambiguous"#);
-    check("--key {id} --numbers n", "id;n\n1;17,25\n2;1.234", &["line 2: 1 = ", &ambiguous("1.234")]);
+    check("--key {id} --numbers n", "id;n\n1;17,25\n2;1.234", &["line 2: 1 = ", r#"line 3: 2 = {"id":"2","n":1234}"#]);
     check("--key {id} --numbers n", "id,n\n1,1.23\n2,\"17,25\"", &["line 2: 1 = ", &ambiguous("17,25")]);
     check("--key {id} --numbers n", "id,n\n1,1\n2,\"1,234\"", &["line 2: 1 = ", &ambiguous("1,234")]);
     for input in ["id,n\n1,987\n2,1.234", "id\tn\n1\t987\n2\t1.234"] {
@@ -504,12 +507,8 @@ fn decimal_mark_is_read_unless_it_is_ambiguous() {
 
 #[test]
 fn ambiguous_file_is_refused_before_its_first_record() {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    for (rows, option) in [(&b"2,\\N"[..], "--quotes mysql"), (b"2,\xe9", "--encoding"), (b"2,", "--quotes postgres")] {
-        fs::write(&file, [b"id,a\n1,a\n", rows].concat()).unwrap();
-        let opened = Command::parse_from(["import", file.path().to_str().unwrap(), "--key", "{id}"]).input.open();
-        let error = opened.err().unwrap().to_string();
-        assert!(error.starts_with("nothing was written: line") && error.contains(option), "{error}");
+    for (row, problem) in [(&b"2,\\N"[..], "a backslash may start"), (b"2,\xe9", "the text is not UTF-8")] {
+        check_file("", [b"id,a\n1,a\n", row].concat(), &[&format!("nothing was written: line 3: {problem}")]);
     }
 }
 
@@ -579,15 +578,18 @@ fn data_is_not_taken_for_a_header_below_a_title() {
 }
 
 #[test]
-fn row_of_totals_is_reported_unless_it_is_allowed() {
-    for (first, last) in [("1,Ada", "Total,"), ("north,x5", "Grand Total:,5 EUR"), ("1,x5", "合計,5")] {
-        let input = format!("id,a\n{first}\n{last}\n");
-        check("--key x/{id}", &input, &["line 2: x/", "line 3: the row looks like the totals"]);
-        check("--key x/{id} --quotes csv --allow-totals", &input, &["line 2: x/", "line 3: x/"]);
+fn only_a_last_row_with_the_sums_is_reported_as_totals() {
+    for (last, options, expected) in [
+        ("Total general;$3,30", "", "line 4: the row looks like the totals"),
+        ("合計;3.3\n;\n", "", "line 4: the row looks like the totals"),
+        ("Total;3.3", "--allow-totals", "line 4: Total = "),
+        ("total;88", "", "line 4: total = "),
+        ("A7;3.3", "", "line 4: A7 = "),
+    ] {
+        check_file(options, format!("id;a\n1;1,1\n2;2.2\n{last}"), &["line 2: 1 = ", "line 3: 2 = ", expected]);
     }
-    for last in ["Total,Paris", "admin,Bo", "A7,7"] {
-        check("--key x/{id}", format!("id,a\n1,Ada\n{last}\n"), &["line 2: x/", "line 3: x/"]);
-    }
+    check_file("--numbers a", "id,a\n1,1\n2,2\nXL,3\n4,5", &["line 2", "line 3", "line 4: XL = ", "line 5"]);
+    check_file("--numbers a", "id,a\na,1\nb,2\nc,3", &["line 2", "line 3", "line 4: c = "]);
 }
 
 #[test]
@@ -609,9 +611,9 @@ fn backslash_at_the_end_of_a_field_is_kept_unless_it_can_be_an_escape() {
     }
     check("--key {id}", "id,a\n1,\"D:\\\"\n", &[folder]);
     for rest in ["\nb", "\nb\\,c", "\n\n2,b", ",b"] {
-        check("--key {id}", format!("id,a\n1,a\\{rest}\n"), &["line 2: the backslashes look like the escapes"]);
+        check_file("", format!("id,a\n1,a\\{rest}\n"), &["nothing was written: line 2: a backslash may start"]);
     }
-    check("--key {id}", "id\ta\n1\ta\\\nb\n", &["line 2: a backslash needs", "line 3: the row has 1 fields"]);
+    check("--key {id}", "id\ta\n1\ta\\\nb\n", &["line 2: a backslash may start"]);
 }
 
 #[test]
@@ -634,12 +636,8 @@ fn wrappers_of_consul_and_etcd_are_refused_with_their_conversion() {
 fn late_decimal_comma_refuses_a_file_with_tabs() {
     let english = "id\tn\n1\t1.23\n2\t950\n";
     check("--key {id} --numbers n", english, &[r#"line 2: 1 = {"id":"1","n":1.23}"#, "line 3: 2 = "]);
-    let file = tempfile::NamedTempFile::new().unwrap();
-    let german = format!("\u{feff}{english}3\t2,5\n");
-    fs::write(&file, Vec::from_iter(german.encode_utf16().flat_map(u16::to_le_bytes))).unwrap();
-    let command = Command::parse_from(["import", file.path().to_str().unwrap(), "--key", "{id}", "--numbers", "n"]);
-    let error = command.input.open().err().unwrap().to_string();
-    assert!(error.starts_with("nothing was written: line 4") && error.contains("--decimal"), "{error}");
+    let german = Vec::from_iter(format!("\u{feff}{english}3\t2,5\n").encode_utf16().flat_map(u16::to_le_bytes));
+    check_file("--numbers n", german, &[r#"nothing was written: line 4: the field "n" is "2,5", which is ambiguous"#]);
 }
 
 #[test]
