@@ -1,8 +1,10 @@
-# A cluster of three or more nodes. Push the image to a registry, set `image` below, and run:
+# A cluster of three or more nodes. Push the image to a registry, set `image` below, and run these commands. Replace
+# `default` with your namespace.
 #
 #   dunlin cluster init --shared --https --dir cluster \
 #     --nodes dunlin-0=dunlin-0.dunlin:7400,dunlin-1=dunlin-1.dunlin:7400,dunlin-2=dunlin-2.dunlin:7400
-#   dunlin certs http --dir cluster --node new --hosts dunlin-http,127.0.0.1 --hosts=dunlin-{0..9}.dunlin
+#   dunlin certs http --dir cluster --node new --hosts dunlin-http,127.0.0.1 --hosts=dunlin-{0..9}.dunlin \
+#     --hosts=dunlin-http.default{,.svc,.svc.cluster.local}
 #   mv cluster/new/* cluster/
 #   kubectl create secret generic dunlin --from-file=cluster
 #   kubectl apply -f configs/kubernetes.yaml
@@ -14,7 +16,7 @@
 #   kubectl scale statefulset dunlin --replicas 5
 #   kubectl exec dunlin-0 -- dunlin cluster apply --wait --add dunlin-3,dunlin-4 --token "$token"
 #
-# See docs/guide/containers.md for removing nodes and certificate rotation.
+# prometheus-kubernetes.yaml scrapes the pods. See docs/guide/containers.md for removing nodes and certificate rotation.
 
 apiVersion: v1
 kind: Service
@@ -91,11 +93,6 @@ spec:
   template:
     metadata:
       labels: {app: dunlin}
-      annotations:
-        # The scraper needs ca.pem, and a token with the role metrics.
-        prometheus.io/scrape: "true"
-        prometheus.io/scheme: https
-        prometheus.io/port: "8101"
     spec:
       automountServiceAccountToken: false
       # The variables for a service named dunlin-* would look like settings.

@@ -4,6 +4,8 @@
 #     - job_name: dunlin
 #       static_configs: [{targets: ["10.0.0.1:8101", "10.0.0.2:8101", "10.0.0.3:8101"]}]
 #   rule_files: [prometheus-rules.yaml]
+#
+# prometheus-kubernetes.yaml has such a job for Kubernetes, with HTTPS and a token.
 
 groups:
   - name: dunlin
@@ -14,7 +16,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: no node can be scraped
-          description: All nodes are down, lack a majority, are missing from service discovery, or reject the token.
+          description: All nodes are down, are missing from service discovery, or reject the token. The job must be named dunlin.
 
       - alert: DunlinNodeMissing
         expr: max(dunlin_layout_nodes) - count(up{job="dunlin"}) > 0

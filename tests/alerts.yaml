@@ -71,6 +71,21 @@ tests:
           - {labels: '{alertname="DunlinNodeMissing", severity="warning"}', value: 1}
           - {labels: '{alertname="DunlinNodesDown", severity="critical"}', value: 1}
 
+  - name: one of three nodes survives
+    interval: 1m
+    input_series:
+      - {series: 'up{job="dunlin", instance="a"}', values: 1x30}
+      - {series: 'up{job="dunlin", instance="b"}', values: 1 0x30}
+      - {series: 'up{job="dunlin", instance="c"}', values: 1 0x30}
+      - {series: 'dunlin_unavailable_partitions{instance="a"}', values: 0 256x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="DunlinKeysUnavailable", severity="critical"}', value: 1}
+          - {labels: '{alertname="DunlinNodeDown", severity="warning"}', value: 1}
+          - {labels: '{alertname="DunlinNodesDown", severity="critical"}', value: 1}
+
   - name: two running nodes vanish
     interval: 1m
     input_series:

@@ -7,7 +7,7 @@
 #
 # Needs Python 3 and a package index, and installs its tools in target/python.
 # The console, example, proxies and typescript suites need Chromium on the PATH or in CHROMIUM. As root on Debian, they install it.
-# The proxies suite also needs nginx and HAProxy, and the alerts suite needs promtool. They install them in the same way.
+# The proxies suite also needs nginx and HAProxy, and the alerts suite needs Prometheus. They install them in the same way.
 # The example, typescript and clients suites install npm in the same way. The last two need Node.js 20 or later.
 # The clients suite builds the Rust client's runner with Cargo, unless DUNLIN_SCENARIO_RUNNER names it.
 # The argument `tools` only installs these programs, and needs no binary.
@@ -78,8 +78,8 @@ prepare_proxies() {
 }
 
 prepare_promtool() {
-    hash promtool 2> /dev/null || install_packages prometheus
-    hash promtool || { echo "install promtool, which is part of Prometheus" >&2; exit 1; }
+    hash prometheus promtool 2> /dev/null || install_packages prometheus
+    hash prometheus promtool || { echo "install Prometheus, with promtool" >&2; exit 1; }
 }
 
 prepare_npm() {
@@ -105,6 +105,8 @@ run() (
     alerts)
         prepare_promtool
         promtool test rules tests/alerts.yaml
+        install 'pyyaml>=6,<7'
+        "$tools/python" -m pytest --quiet tests/monitoring
         ;;
     conformance)
         start_cluster
