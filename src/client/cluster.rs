@@ -3,7 +3,7 @@
 use super::changes::{ChangeQuery, Changes};
 use super::cluster_map::{ClusterMap, Failure};
 use super::combiner::Combiner;
-use super::connection::{BODY_BYTES_PER_SECOND, Client, ClientError, ResponseBody};
+use super::connection::{BODY_BYTES_PER_SECOND, Client, ClientError, RESPONSE_TIMEOUT, ResponseBody};
 use super::delete_prefix::delete_prefix;
 use super::key_order::{Access, KeyOrder, Turn};
 use super::large::Upload;
@@ -462,11 +462,16 @@ impl Cluster {
         Ok((response, Cluster { preferred, ..self.clone() }))
     }
 
+    fn attempt_timeout(&self, request: &Request) -> Duration {
+        let is_admin_change = request.path.starts_with("/admin/") && !request.is_read();
+        if is_admin_change { self.retry.attempt_timeout.max(RESPONSE_TIMEOUT) } else { self.retry.attempt_timeout }
+    }
+
     /// Returns whether the timeout of an attempt would hide a frozen node for longer than that of a usual GET.
     fn may_take_long(&self, request: &Request) -> bool {
         let is_large = request.body.len() as u64 >= BODY_BYTES_PER_SECOND;
         !self.retry.retry_for.is_zero()
-            && (is_large || self.retry.attempt_timeout > RetryPolicy::default().attempt_timeout)
+            && (is_large || self.attempt_timeout(request) > RetryPolicy::default().attempt_timeout)
     }
 
     /// Returns when the node at `url` has frozen.
@@ -513,7 +518,7 @@ impl Cluster {
                 self.preferred.as_deref().filter(|_| !state.may_have_applied()).and_then(|url| map.index_of(url));
             let others = map.attempt_order(&request).into_iter().filter(|node| Some(*node) != preferred);
             for node in preferred.into_iter().chain(others) {
-                let sent = attempt(map.client(), request.clone().at(node), self.retry.attempt_timeout);
+                let sent = attempt(map.client(), request.clone().at(node), self.attempt_timeout(&request));
                 let is_probed = state.is_repeatable() && self.may_take_long(&request);
                 let probed = Arc::clone(&map);
                 let sent = async move {

@@ -26,7 +26,8 @@ const MAX_REFUSALS: usize = 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetryPolicy {
     /// Timeout for one attempt on one node (default 3 s). It should exceed the request's server-side `timeout` (default
-    /// 2 s), so that the client receives the node's more precise error.
+    /// 2 s), so that the client receives the node's more precise error. An admin change gets at least 65 s,
+    /// because it can wait for other nodes.
     pub attempt_timeout: Duration,
     /// No new attempt starts once this much time has passed since the first (default 10 s).
     pub retry_for: Duration,

@@ -1,14 +1,20 @@
 //! The audit log: admin changes and denied requests.
 
+use super::connections;
 use super::peer::Peer;
 use super::protocol::path::percent_decoded;
+use super::protocol::problem::Problem;
 use super::protocol::response::Response;
+use axum::response::IntoResponse;
+use dunlin_api::Code;
 use dunlin_host::settings::Durability;
 use dunlin_model::base::{Key, shortened_key};
 use dunlin_service::auth::{BearerToken, Caller};
-use hyper::{Method, StatusCode};
+use hyper::StatusCode;
+use hyper::http::request::Parts;
 use serde_json::Value;
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Maximum number of denied requests logged per second, so that a client cannot fill the disk. The next line that is
@@ -31,7 +37,7 @@ pub(super) struct AuditLog {
 
 /// A response extension that describes an admin change. It is not sent to the client.
 #[derive(Debug, Clone)]
-pub(super) struct Change(Value);
+struct Change(Value);
 
 /// Attaches a description of the change for the audit log. `change` must not contain secrets.
 pub(crate) fn with_change(mut response: Response, change: Value) -> Response {
@@ -41,7 +47,7 @@ pub(crate) fn with_change(mut response: Response, change: Value) -> Response {
 
 /// A response extension that keeps an admin request out of the audit log.
 #[derive(Debug, Clone)]
-pub(super) struct Unaudited;
+struct Unaudited;
 
 /// Keeps a periodic admin request, which changes neither data nor permissions, from flooding the audit log.
 pub(crate) fn without_audit(mut response: Response) -> Response {
@@ -49,13 +55,62 @@ pub(crate) fn without_audit(mut response: Response) -> Response {
     response
 }
 
-pub(super) struct AuditEntry<'a> {
-    pub(super) caller: &'a Caller,
-    pub(super) peer: &'a Peer,
-    pub(super) method: &'a Method,
-    pub(super) path: &'a str,
-    pub(super) status: StatusCode,
-    pub(super) change: Option<&'a Change>,
+/// A request for a route of the admin role. Dropping it writes its entry, so the entry does not depend on how the
+/// request ends.
+pub(super) struct AdminRequest {
+    caller: Caller,
+    peer: Peer,
+    head: Arc<Parts>,
+    is_audited: bool,
+    /// `None` if the node stops before the handler has finished.
+    status: Option<StatusCode>,
+    change: Option<Change>,
+}
+
+impl AdminRequest {
+    pub(super) fn new(caller: &Caller, peer: &Peer, head: &Arc<Parts>) -> AdminRequest {
+        AdminRequest {
+            caller: caller.clone(),
+            peer: peer.clone(),
+            head: Arc::clone(head),
+            is_audited: !head.method.is_safe(),
+            status: None,
+            change: None,
+        }
+    }
+
+    /// Runs the handler. A change runs to its end even if its connection closes, so that the entry has its outcome.
+    pub(super) async fn run(self, handler: impl Future<Output = Response> + Send + 'static) -> Response {
+        if self.head.method.is_safe() {
+            return self.finish(handler.await);
+        }
+        let finished = connections::spawn_for_request(async move { self.finish(handler.await) }).await;
+        finished
+            .unwrap_or_else(|error| Problem::new(Code::OutcomeUnknown, error.to_string()).in_doubt().into_response())
+    }
+
+    /// A read is audited only if its handler has described it.
+    fn finish(mut self, mut response: Response) -> Response {
+        self.status = Some(response.status());
+        self.change = response.extensions_mut().remove();
+        self.is_audited =
+            (self.is_audited || self.change.is_some()) && response.extensions().get::<Unaudited>().is_none();
+        response
+    }
+}
+
+impl Drop for AdminRequest {
+    fn drop(&mut self) {
+        if !self.is_audited {
+            return;
+        }
+        let caller = self.caller.name();
+        let method = &self.head.method;
+        let path = redacted_path(self.head.uri.path());
+        let status = self.status.map(|status| status.as_u16());
+        let change = self.change.as_ref().map(|Change(change)| tracing::field::display(change));
+        tracing::info!(target: "dunlin::audit", caller, address = %self.peer, %method, path = &*path, status, change, "admin");
+    }
 }
 
 /// Returns the path without a secret that was put there by mistake: a full token instead of its id, or
@@ -78,27 +133,18 @@ impl AuditLog {
         Self { durability, ..Self::default() }
     }
 
-    /// Logs an admin request, whether or not it succeeded.
-    pub(super) fn log_admin(&self, entry: &AuditEntry<'_>) {
-        let AuditEntry { caller, peer, method, status, change, .. } = entry;
-        let caller = caller.name();
-        let path = redacted_path(entry.path);
-        let status = status.as_u16();
-        let change = change.map(|Change(change)| tracing::field::display(change));
-        tracing::info!(target: "dunlin::audit", caller, address = %peer, %method, path = &*path, status, change, "admin");
-    }
-
     /// Logs a 401, 403 or 429, subject to the rate limit. `second` is the current Unix time.
-    pub(super) fn log_denied(&self, entry: &AuditEntry<'_>, second: u64) {
+    pub(super) fn log_denied(&self, peer: &Peer, head: &Parts, status: StatusCode, second: u64) {
         if !self.within_rate_limit(second) {
             self.suppressed.fetch_add(1, Ordering::Relaxed);
             return;
         }
-        let AuditEntry { caller, peer, method, status, .. } = entry;
+        let caller = connections::current_caller();
         let caller = caller.name();
+        let method = &head.method;
         let status = status.as_u16();
         let suppressed = self.suppressed.swap(0, Ordering::Relaxed);
-        let path = self.loggable_path(entry.path);
+        let path = self.loggable_path(head.uri.path());
         tracing::warn!(target: "dunlin::audit", caller, address = %peer, %method, path, status, suppressed, "denied");
     }
 

@@ -50,7 +50,7 @@ use dunlin_service::auth::{
 };
 use dunlin_service::join::JoinServer;
 use dunlin_service::kv::{KeyValueService, ServiceConfig};
-use dunlin_service::policies::{AccessAdmin, follow_majority};
+use dunlin_service::policies::{AccessAdmin, renew_lease};
 use dunlin_store::Opened;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -127,7 +127,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
         store,
         metrics: Arc::clone(&metrics),
     })?;
-    tokio::spawn(follow_majority(control.clone(), Arc::clone(&authenticator), cluster.clone()));
+    tokio::spawn(renew_lease(control.clone(), Arc::clone(&authenticator), cluster.clone()));
     let history = ClusterHistory::start(&drivers, cluster, clock.clone(), Arc::clone(&metrics));
     let mut state = http_state(&settings, identity.layout.cluster, secrets, &clock, &drivers, metrics, &authenticator);
     let access = AccessAdmin::new(control, Arc::clone(&authenticator), clock.clone());

@@ -42,7 +42,7 @@ pub use layouts::{
 pub use owners::{OwnerTable, Owners};
 pub(crate) use owners::{Ownership, ReadQuorum};
 pub use plane::{Control, ControlEffect, ControlInput};
-pub use policies::{PolicyEffect, PolicyInput, PolicyQuorum, PolicyReplicator, RESPONSIVE_TIME};
+pub use policies::{POLICY_LEASE, PolicyEffect, PolicyInput, PolicyQuorum, PolicyReplicator, RESPONSIVE_TIME};
 pub use runs::{AppendedRecords, ModeConflict, Removal, RunHistory, RunInput, StoreCheck};
 pub use trust::{
     AuthorityOrigin, CertificateRisk, Credentials, Members, PeerCertificate, PeerTrust, REVOCATION_DELAY, Rejection,

@@ -469,7 +469,7 @@ impl Control {
     fn run_policies(&mut self, now: Now, input: PolicyInput, effects: &mut Vec<ControlEffect>) {
         let mut from_policies = std::mem::take(&mut self.from_policies);
         self.policies.handle(now, input, &mut from_policies);
-        let replicas = || PolicyReplicas::new(&self.view.layouts, self.detector.members());
+        let replicas = |policies: &Policies| PolicyReplicas::new(&self.view.layouts, self.detector.members(), policies);
         self.policies.advance_confirmations(now.time, replicas, &mut from_policies);
         for effect in from_policies.drain(..) {
             if let PolicyEffect::Publish(policies) = &effect {

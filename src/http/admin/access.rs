@@ -39,17 +39,17 @@ pub(super) async fn get_authentication(request: ApiRequest) -> Response {
 #[utoipa::path(
     put, path = "/admin/auth", tag = "access",
     request_body(content = Authentication, example = json!({"enabled": true})),
-    responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
+    responses((status = 204, description = "The change is durable, and no node serves an access that it has ended")),
 )]
 pub(super) async fn set_authentication(request: ApiRequest) -> Result<Response, Problem> {
     let Authentication { enabled } = parse_json(&request.read_body(MAX_BODY_BYTES).await?.value)?;
-    if enabled {
-        policy_admin(&request)?.enable_authentication().await?;
+    let result = if enabled {
+        policy_admin(&request)?.enable_authentication().await
     } else {
         check_can_disable(&request)?;
-        granting_admin(&request).await?.disable_authentication().await?;
-    }
-    Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"authentication": enabled})))
+        granting_admin(&request).await?.disable_authentication().await
+    };
+    changed(result, json!({"authentication": enabled}))
 }
 
 /// Fails if clients would still need credentials.
@@ -84,7 +84,7 @@ pub(super) async fn list_users(request: ApiRequest) -> Response {
     put, path = "/admin/users/{name}", tag = "access",
     params(("name" = String, Path, description = "User name", example = "alice")),
     request_body(content = UserRequest, example = json!({"password": "correct horse battery staple", "grants": [{"role": "admin"}]})),
-    responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
+    responses((status = 204, description = "The change is durable, and no node serves an access that it has ended")),
 )]
 pub(super) async fn set_user(request: ApiRequest) -> Result<Response, Problem> {
     let body = request.read_body(MAX_BODY_BYTES).await?;
@@ -92,12 +92,12 @@ pub(super) async fn set_user(request: ApiRequest) -> Result<Response, Problem> {
     let user: UserRequest = parse_with_grants(&body.value)?;
     let change = json!({"user": name, "set": user.redacted()});
     let admin = granting_admin(&request).await?;
-    if only_creates(&request) {
-        request.state.admin()?.claims.create_alone(&name, admin.create_user(&name, user)).await?;
+    let result = if only_creates(&request) {
+        request.state.admin()?.claims.create_alone(&name, admin.create_user(&name, user)).await
     } else {
-        admin.set_user(&name, user).await?;
-    }
-    Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
+        admin.set_user(&name, user).await
+    };
+    changed(result, change)
 }
 
 /// Update a user
@@ -107,14 +107,13 @@ pub(super) async fn set_user(request: ApiRequest) -> Result<Response, Problem> {
     patch, path = "/admin/users/{name}", tag = "access",
     params(("name" = String, Path, description = "User name", example = "alice")),
     request_body(content = UserRequest, example = json!({"password": "correct horse battery staple"})),
-    responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
+    responses((status = 204, description = "The change is durable, and no node serves an access that it has ended")),
 )]
 pub(super) async fn update_user(request: ApiRequest) -> Result<Response, Problem> {
     let user: UserRequest = parse_with_grants(&request.read_body(MAX_BODY_BYTES).await?.value)?;
     let name = name(&request)?;
     let change = json!({"user": name, "set": user.redacted()});
-    granting_admin(&request).await?.update_user(&name, user).await?;
-    Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
+    changed(granting_admin(&request).await?.update_user(&name, user).await, change)
 }
 
 /// Remove a user
@@ -126,8 +125,7 @@ pub(super) async fn update_user(request: ApiRequest) -> Result<Response, Problem
 pub(super) async fn remove_user(request: ApiRequest) -> Result<Response, Problem> {
     let admin = policy_admin(&request)?;
     let name = name(&request)?;
-    admin.remove_user(&name).await?;
-    Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"user": name, "removed": true})))
+    changed(admin.remove_user(&name).await, json!({"user": name, "removed": true}))
 }
 
 /// List bearer tokens
@@ -178,8 +176,7 @@ pub(super) async fn create_token(request: ApiRequest) -> Result<Response, Proble
 pub(super) async fn revoke_token(request: ApiRequest) -> Result<Response, Problem> {
     let admin = policy_admin(&request)?;
     let id = name(&request)?;
-    admin.revoke_token(&id).await?;
-    Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"token": id, "revoked": true})))
+    changed(admin.revoke_token(&id).await, json!({"token": id, "revoked": true}))
 }
 
 /// List client certificates
@@ -212,8 +209,8 @@ pub(super) async fn register_certificate(request: ApiRequest) -> Result<Response
     let id = name(&request)?;
     let CertificateRequest { user, expires_at: Timestamp(expires_at) } = parse_json(&body.value)?;
     let certificate = Certificate { user, created_at: request.state.service.now(), expires_at, revoked: false };
-    granting_admin(&request).await?.register_certificate(&id, &certificate).await?;
-    Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"certificate": id, "user": certificate.user})))
+    let result = granting_admin(&request).await?.register_certificate(&id, &certificate).await;
+    changed(result, json!({"certificate": id, "user": certificate.user}))
 }
 
 /// Revoke a client certificate
@@ -225,20 +222,29 @@ pub(super) async fn register_certificate(request: ApiRequest) -> Result<Response
 pub(super) async fn revoke_certificate(request: ApiRequest) -> Result<Response, Problem> {
     let admin = policy_admin(&request)?;
     let id = name(&request)?;
-    admin.revoke_certificate(&id).await?;
-    Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"certificate": id, "revoked": true})))
+    changed(admin.revoke_certificate(&id).await, json!({"certificate": id, "revoked": true}))
+}
+
+/// Returns 204 or the error. The audit log gets `change` if it has taken effect, even if too few nodes have confirmed it.
+pub(super) fn changed(result: Result<(), AccessError>, change: Value) -> Result<Response, Problem> {
+    let response = match result.map_err(Problem::from) {
+        Ok(()) => response::empty(StatusCode::NO_CONTENT),
+        Err(problem) if problem.status() == StatusCode::GATEWAY_TIMEOUT => problem.into_response(),
+        Err(problem) => return Err(problem),
+    };
+    Ok(with_change(response, change))
 }
 
 /// Returns the service for a request that changes users, tokens or namespaces.
-pub(super) fn policy_admin(request: &ApiRequest) -> Result<&AccessAdmin, Problem> {
+pub(super) fn policy_admin(request: &ApiRequest) -> Result<AccessAdmin, Problem> {
     request.state.service.authenticator().authorize_policy_change(&request.caller)?;
-    Ok(&request.state.admin()?.access)
+    Ok(request.state.admin()?.access.for_caller(&request.caller))
 }
 
 /// Like [`policy_admin`], for a change that can grant access. The body must have been read, because a slow one could
 /// outlast a revocation.
-pub(super) async fn granting_admin(request: &ApiRequest) -> Result<&AccessAdmin, Problem> {
-    let admin = &request.state.admin()?.access;
+pub(super) async fn granting_admin(request: &ApiRequest) -> Result<AccessAdmin, Problem> {
+    let admin = request.state.admin()?.access.for_caller(&request.caller);
     admin.authorize_grant(&request.caller).await?;
     Ok(admin)
 }

@@ -1,6 +1,6 @@
 //! `/admin/credentials`, `/admin/backups`, `/admin/restores` and `/admin/restore`: the parts of a cluster backup that the other endpoints do not cover.
 
-use super::access::{name, parse_json, policy_admin};
+use super::access::{changed, name, parse_json, policy_admin};
 use crate::audit::{with_change, without_audit};
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
@@ -44,15 +44,14 @@ pub(super) async fn export_credentials(request: ApiRequest) -> Response {
 #[utoipa::path(
     post, path = "/admin/credentials", tag = "access",
     request_body(content = StoredCredentials, example = json!({"users": {}, "tokens": {}})),
-    responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
+    responses((status = 204, description = "The change is durable, and no node serves an access that it has ended")),
 )]
 pub(super) async fn import_credentials(request: ApiRequest) -> Result<Response, Problem> {
     let admin = policy_admin(&request)?;
     let body = request.read_trusted_body(MAX_CREDENTIALS_BYTES).await?;
     let credentials: StoredCredentials = parse_json(&body.value)?;
     let change = describe(&credentials);
-    admin.import_credentials(credentials, request.caller.credential()).await?;
-    Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
+    changed(admin.import_credentials(credentials, request.caller.credential()).await, change)
 }
 
 /// Record a completed backup
@@ -100,7 +99,7 @@ pub(super) async fn forget_backup(request: ApiRequest) -> Result<Response, Probl
     put, path = "/admin/restores/{restore}", tag = "access",
     params(("restore" = String, Path, description = "The id of the restore", example = "9d2e5b7c01a4f368")),
     request_body(content = RestoreMarker, example = json!({"prefix": "a/", "forced": false, "token_hash": "0".repeat(64)})),
-    responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
+    responses((status = 204, description = "The change is durable, and no node serves an access that it has ended")),
 )]
 pub(super) async fn set_restore(request: ApiRequest) -> Result<Response, Problem> {
     let admin = policy_admin(&request)?;

@@ -15,9 +15,6 @@ const RECENTLY_IDLE: Duration = Duration::from_secs(1);
 /// displace requests in progress.
 const SPARED_RATIO: usize = 8;
 
-/// Longer than a change of the policies waits for the other nodes.
-const CONFIRMATION_TIME: Duration = Duration::from_secs(10);
-
 /// The position of a connection in the cycle of request and response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
@@ -72,7 +69,7 @@ pub(super) struct Activity {
 impl Activity {
     /// Returns whether the request may have revoked its own caller, and be waiting for the other nodes to save that.
     pub(super) fn may_await_confirmation(&self) -> bool {
-        self.is_admin_change && self.stage == Stage::Processing && self.since.elapsed() < CONFIRMATION_TIME
+        self.is_admin_change && self.stage == Stage::Processing
     }
 
     pub(super) fn new(address: Option<IpAddr>, now: Instant) -> Activity {

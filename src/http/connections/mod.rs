@@ -8,5 +8,5 @@ mod tracked;
 pub(super) use activity::{Eviction, Stage};
 pub(super) use table::{Connection, ConnectionTable};
 pub(super) use tracked::{
-    TrackedBody, TrackedStream, current_caller, current_is_shed, in_stage, on_connection, set_caller,
+    TrackedBody, TrackedStream, current_caller, current_is_shed, in_stage, on_connection, set_caller, spawn_for_request,
 };

@@ -3,7 +3,7 @@
 use super::activity::Stage;
 use super::table::Connection;
 use bytes::Bytes;
-use dunlin_runtime::fairness::set_tenant;
+use dunlin_runtime::fairness::{as_tenant, current_tenant, set_tenant};
 use dunlin_service::auth::Caller;
 use hyper::body::{Body, Frame, SizeHint};
 use std::io::{self, IoSlice};
@@ -11,6 +11,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::task::JoinHandle;
 
 tokio::task_local! {
     /// The connection that the current task serves.
@@ -20,6 +21,16 @@ tokio::task_local! {
 /// Runs `work`, within which [`in_stage`] refers to `connection`.
 pub(crate) fn on_connection<F: Future>(connection: &Arc<Connection>, work: F) -> impl Future<Output = F::Output> {
     CONNECTION.scope(Arc::clone(connection), work)
+}
+
+/// Runs `work` for the current request, also after its connection has closed. It keeps the connection's place in the
+/// table until then, which limits the number of these tasks.
+pub(crate) fn spawn_for_request<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    let work = as_tenant(current_tenant(), work);
+    match CONNECTION.try_with(Arc::clone) {
+        Ok(connection) => tokio::spawn(CONNECTION.scope(connection, work)),
+        Err(_) => tokio::spawn(work),
+    }
 }
 
 /// Completes once the current connection has been asked to close. Outside a connection's task it never completes.

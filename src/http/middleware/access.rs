@@ -46,6 +46,10 @@ async fn decide(state: &HttpState, endpoint: &Endpoint, head: &Parts, peer: &Pee
     }
     match authenticate(state, head, peer).await {
         Ok(caller) => {
+            let authenticator = state.service.authenticator();
+            if authenticator.is_revocable(&caller) && authenticator.lease().has_ended() {
+                Box::pin(authenticator.lease().await_renewal()).await;
+            }
             let allowed = authorize(state, endpoint, head, &caller).map_err(Problem::from);
             let caller = match (endpoint.role, head.headers.first(PREFER)) {
                 (Role::Read, Some(preference)) if preference == READ_RESTORES => caller.reading_restores(),
@@ -58,15 +62,22 @@ async fn decide(state: &HttpState, endpoint: &Endpoint, head: &Parts, peer: &Pee
     }
 }
 
-fn authorize(state: &HttpState, endpoint: &Endpoint, head: &Parts, caller: &Caller) -> Result<(), AccessDenied> {
+/// Decides whether `caller` may use `endpoint` now.
+pub(crate) fn authorize(
+    state: &HttpState,
+    endpoint: &Endpoint,
+    head: &Parts,
+    caller: &Caller,
+) -> Result<(), AccessDenied> {
     if matches!(caller, Caller::Unauthenticated) && endpoint.scope == Scope::CredentialsInBody {
         return Ok(());
     }
     if endpoint.scope == Scope::AllKeys || !caller.has_role(endpoint.role) {
         caller.authorize(endpoint.role, b"")?;
     }
-    // The clients of keys with weak quorums still need the other routes of the metrics role, to find the nodes.
-    if endpoint.role == Role::Admin || (endpoint.role == Role::Metrics && endpoint.scope == Scope::AllKeys) {
+    // The clients of keys with weak quorums must find the nodes, and the alerts for a lost majority need `/metrics`.
+    let is_report = endpoint.role == Role::Metrics && endpoint.scope == Scope::AllKeys;
+    if endpoint.role == Role::Admin || (is_report && endpoint.operation != "metrics") {
         state.service.authenticator().check_majority(caller)?;
     }
     // The credentials may have been revoked while this node was down, and an admin's change reaches all nodes.

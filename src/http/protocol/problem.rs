@@ -438,7 +438,10 @@ impl From<AccessError> for Problem {
                 return problem.with(|details| details.limit = full.exceeded_limit().map(Limit::Number));
             }
             AccessError::Policy(PolicyError::DiskFull) => Code::DiskFull,
-            AccessError::Policy(PolicyError::NotDurable { acks, required }) => {
+            AccessError::Denied(denied) => return denied.clone().into(),
+            AccessError::Policy(
+                PolicyError::NotDurable { acks, required } | PolicyError::Unconfirmed { acks, required },
+            ) => {
                 return Problem::new(Code::OutcomeUnknown, error.to_string()).in_doubt().quorum(*required, *acks);
             }
             AccessError::ShuttingDown | AccessError::WritesInProgress | AccessError::Undecided => Code::NotReady,

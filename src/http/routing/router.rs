@@ -2,6 +2,7 @@
 
 use super::request::{ApiRequest, SharedBody};
 use super::route::Route;
+use crate::audit::{AdminRequest, is_denied};
 use crate::connections;
 use crate::middleware::{access, cors};
 use crate::peer::Peer;
@@ -17,6 +18,7 @@ use axum::response::IntoResponse;
 use axum::{Extension, Router};
 use dunlin_api::{Code, Role};
 use dunlin_service::auth::Caller;
+use futures_util::FutureExt;
 use hyper::header::ALLOW;
 use hyper::http::request::Parts;
 use std::sync::Arc;
@@ -51,7 +53,8 @@ struct Signature {
 
 impl Signature {
     /// Refuses the parts of an authorized request that its handler would ignore.
-    async fn check(&self, state: &HttpState, head: &Parts, body: &SharedBody) -> Result<(), Problem> {
+    async fn check(&self, request: &ApiRequest) -> Result<(), Problem> {
+        let ApiRequest { state, caller, head, body, .. } = request;
         // The handler of an endpoint with query parameters validates the query itself.
         if self.endpoint.query_names().next().is_none() {
             self.endpoint.visit_query(head.uri.query(), |_, _| Ok(()))?;
@@ -61,6 +64,10 @@ impl Signature {
         }
         if !self.takes_body && !head.method.is_safe() {
             state.expect_no_body(&head.headers, &mut *body.lock().await).await?;
+            // A client can delay the end of an empty body until the node's lease has ended.
+            if self.endpoint.role == Role::Admin {
+                access::authorize(state, &self.endpoint, head, caller)?;
+            }
         }
         Ok(())
     }
@@ -187,16 +194,22 @@ async fn check_access(
     next: Next,
 ) -> Response {
     let Signature { endpoint, prefix_len, .. } = *signature;
-    let (caller, mut allowed) = access::check(&state, &endpoint, &head, &peer).await;
-    if allowed.is_ok() {
-        allowed = signature.check(&state, &head, &body).await;
+    let (caller, allowed) = access::check(&state, &endpoint, &head, &peer).await;
+    let mut admin_request = None;
+    if endpoint.role == Role::Admin && !allowed.as_ref().is_err_and(|problem| is_denied(problem.status())) {
+        admin_request = Some(AdminRequest::new(&caller, &peer, &head));
     }
-    let mut response = match allowed {
-        Ok(()) => {
-            request.extensions_mut().insert(ApiRequest { state, caller, origin: peer.origin, head, body, prefix_len });
-            next.run(request).await
-        }
-        Err(problem) => problem.into_response(),
+    let handle = async move {
+        allowed?;
+        let checked = ApiRequest { state, caller, origin: peer.origin, head, body, prefix_len };
+        signature.check(&checked).await?;
+        request.extensions_mut().insert(checked);
+        Ok::<_, Problem>(next.run(request).await)
+    };
+    let handle = handle.map(IntoResponse::into_response);
+    let mut response = match admin_request {
+        Some(admin_request) => admin_request.run(handle).await,
+        None => handle.await,
     };
     response.extensions_mut().insert(endpoint);
     response

@@ -2,7 +2,7 @@
 
 use super::request_log::LoggedRequest;
 use super::routes::api;
-use crate::audit::{AuditEntry, Change, Unaudited, is_denied};
+use crate::audit::is_denied;
 #[cfg(feature = "otlp")]
 use crate::middleware::traces;
 use crate::middleware::{access, cors};
@@ -16,7 +16,6 @@ use crate::routing::SharedBody;
 use crate::state::HttpState;
 use crate::{connections, idempotency, kv, watch};
 use axum::response::IntoResponse;
-use dunlin_api::Role;
 use hyper::body::{Body, Incoming};
 use hyper::header::{CONNECTION, TRANSFER_ENCODING};
 use hyper::http::request::Parts;
@@ -55,7 +54,9 @@ pub(super) async fn respond(state: &Arc<HttpState>, request: Request<Incoming>, 
     if response.status() == StatusCode::GATEWAY_TIMEOUT && idempotency::is_repeatable(&head) {
         amend(&mut response, |details| details.retryable = Some(true));
     }
-    audit(state, peer, &head, endpoint, &response);
+    if is_denied(response.status()) {
+        state.audit.log_denied(peer, &head, response.status(), state.service.now().0 / 1_000);
+    }
     let took = started.elapsed();
     logged.finish(endpoint, Some(&mut response), took);
     watch::keep_reconnecting(&head, &mut response);
@@ -121,29 +122,5 @@ async fn drain(head: &Parts, body: &mut Incoming, status: StatusCode) {
             () = body::drain(&head.headers, body) => {}
             () = connections::current_is_shed() => {}
         }
-    }
-}
-
-/// Logs denied requests, and admin requests that are not read-only or whose handler has described them.
-fn audit(state: &HttpState, peer: &Peer, head: &Parts, endpoint: Option<Endpoint>, response: &Response) {
-    let status = response.status();
-    let is_denied = is_denied(status);
-    let is_admin = endpoint.is_some_and(|endpoint| endpoint.role == Role::Admin);
-    let is_audited = is_admin && (!head.method.is_safe() || response.extensions().get::<Change>().is_some());
-    if !is_denied && !is_audited {
-        return;
-    }
-    let entry = AuditEntry {
-        caller: &connections::current_caller(),
-        peer,
-        method: &head.method,
-        path: head.uri.path(),
-        status,
-        change: response.extensions().get(),
-    };
-    if is_denied {
-        state.audit.log_denied(&entry, state.service.now().0 / 1_000);
-    } else if response.extensions().get::<Unaudited>().is_none() {
-        state.audit.log_admin(&entry);
     }
 }

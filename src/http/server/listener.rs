@@ -187,7 +187,7 @@ async fn run_maintenance(state: Arc<HttpState>, table: Arc<ConnectionTable>) {
     };
     let sweep_tokens = async {
         if let Some(admin) = &state.admin {
-            admin.access.sweep_expired().await;
+            admin.access.sweep().await;
         }
     };
     let service = &state.service;

@@ -87,6 +87,17 @@ pub enum PolicyError {
         /// The size of the quorum.
         required: usize,
     },
+    /// The change is durable, but a node that has not confirmed it may serve clients without credentials indefinitely.
+    #[error(
+        "the change is durable, but only {acks} of the {required} nodes have confirmed that authentication is on, and the \
+         others may still serve anyone. `dunlin cluster status` shows them. Start or remove them, and repeat the request"
+    )]
+    Unconfirmed {
+        /// The number of nodes on which the change is in force.
+        acks: usize,
+        /// The number of nodes that may be serving clients.
+        required: usize,
+    },
 }
 
 impl PolicyError {
@@ -100,7 +111,8 @@ impl PolicyError {
             | PolicyError::Value(_)
             | PolicyError::Removed
             | PolicyError::DiskFull
-            | PolicyError::NotDurable { .. } => None,
+            | PolicyError::NotDurable { .. }
+            | PolicyError::Unconfirmed { .. } => None,
         }
     }
 }

@@ -287,6 +287,11 @@ impl PeerRules {
         change("revocation-salt", node, Some(blake3::Hash::from(salt).to_string()))
     }
 
+    /// Returns whether `node` has recorded its key, which it does when it first runs as a member.
+    pub fn has_run(policies: &Policies, node: NodeId) -> bool {
+        policies.get(&format!("node/{node}")).is_some()
+    }
+
     /// Returns the change that lets a revoked node connect again.
     pub fn readmit(node: NodeId) -> PolicyChange {
         change("revoked", node, None::<Revocation>)

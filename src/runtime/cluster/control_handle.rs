@@ -142,7 +142,7 @@ impl ControlHandle {
         self.confirm_policies(Vec::new()).await
     }
 
-    /// Like [`Self::confirm_policies`], for any quorum.
+    /// Like [`Self::confirm_policies`], for any quorum. A wait for leases can take 11 seconds more.
     pub async fn confirm_policies_on(
         &self,
         quorum: PolicyQuorum,

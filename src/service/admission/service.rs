@@ -1,7 +1,7 @@
 //! The operations on tickets, revoked nodes and rotations.
 
 use crate::auth::{Authenticator, Caller, Credential};
-use crate::policies::AccessError;
+use crate::policies::{AccessError, Impact, confirm};
 use dunlin_api::{CertificateProblem, RevokedNode, Role, Rotated, TicketInfo, Timestamp};
 use dunlin_core::control::{Members, PeerState, REVOCATION_DELAY, TrustError};
 use dunlin_host::tls::inspect::key_hash;
@@ -89,15 +89,11 @@ impl AdmissionService {
         Ok(self.control.set_policies(changes).await.ok_or(AccessError::ShuttingDown)??)
     }
 
-    /// Makes an operator's changes, and waits until they are durable and in force on all responsive nodes.
-    async fn write_and_confirm(&self, changes: Vec<PolicyChange>) -> Result<(), AccessError> {
+    /// Makes an operator's changes, and waits for the other nodes.
+    async fn write_and_confirm(&self, impact: Impact, changes: Vec<PolicyChange>) -> Result<(), AccessError> {
         let names = changes.iter().map(|(name, _)| name.clone()).collect();
         self.write(changes).await?;
-        self.confirm(names).await
-    }
-
-    async fn confirm(&self, names: Vec<String>) -> Result<(), AccessError> {
-        Ok(self.control.confirm_policies(names).await.ok_or(AccessError::ShuttingDown)??)
+        confirm(&self.control, &self.authenticator, impact, names).await
     }
 
     /// Returns whether the entry was removed recently. A client repeats a removal that was not durable.
@@ -153,7 +149,7 @@ impl AdmissionService {
 
     /// Records a ticket, so that all responsive nodes can list and revoke it.
     pub(crate) async fn add_ticket(&self, id: &str, ticket: &StoredTicket) -> Result<(), AccessError> {
-        match self.write_and_confirm(vec![PeerRules::set_ticket(id, Some(ticket))]).await {
+        match self.write_and_confirm(Impact::None, vec![PeerRules::set_ticket(id, Some(ticket))]).await {
             // A minority needs tickets to replace its lost nodes, and only the issuer redeems them.
             Err(AccessError::Policy(PolicyError::NotDurable { .. })) => Ok(()),
             result => result,
@@ -166,7 +162,7 @@ impl AdmissionService {
         if !self.rules().tickets.contains_key(id) && !self.is_repeated_removal(&change) {
             return Err(AccessError::NotFound(format!("ticket {id:?}")));
         }
-        self.write_and_confirm(vec![change]).await
+        self.write_and_confirm(Impact::Revocation, vec![change]).await
     }
 
     /// Returns the nodes that the cluster refuses.
@@ -196,9 +192,9 @@ impl AdmissionService {
         if changes.is_empty() {
             // The earlier revocation may not be durable yet.
             let (entry, _) = PeerRules::readmit(node);
-            return Ok(self.confirm(vec![entry]).await?);
+            return Ok(confirm(&self.control, &self.authenticator, Impact::Revocation, vec![entry]).await?);
         }
-        Ok(self.write_and_confirm(changes).await?)
+        Ok(self.write_and_confirm(Impact::Revocation, changes).await?)
     }
 
     /// Lets a removed node, given by name or id, connect again.
@@ -209,13 +205,14 @@ impl AdmissionService {
             Err(AdmissionError::Access(AccessError::NotFound(_))) => find(&rules, readmitted, name)?,
             found => found?,
         };
-        Ok(self.write_and_confirm(members(&self.snapshot()).readmit(&rules, node)?).await?)
+        Ok(self.write_and_confirm(Impact::None, members(&self.snapshot()).readmit(&rules, node)?).await?)
     }
 
     /// Rotates the CA and the context token secret, and ends all tickets.
     pub async fn rotate(&self, now: impl Fn() -> WallTime) -> Result<Rotated, AdmissionError> {
         let rules = self.settled_rules().await;
-        self.write_and_confirm(members(&self.snapshot()).rotate(&rules, now(), rand::random())?).await?;
+        let changes = members(&self.snapshot()).rotate(&rules, now(), rand::random())?;
+        self.write_and_confirm(Impact::Revocation, changes).await?;
         Ok(Rotated { authority: rules.can_rotate_authority() })
     }
 

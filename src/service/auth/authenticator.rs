@@ -2,6 +2,7 @@
 
 use super::caller::{AccessDenied, Caller, RulesFreshness};
 use super::credential::Credential;
+use super::lease::Lease;
 use super::password::{LoginOrigin, PasswordVerifierCache};
 use super::rules::{AccessRules, User};
 use super::scoped_token::{Claims, Delegation, Visitor};
@@ -14,7 +15,7 @@ use dunlin_model::base::{Key, WallTime};
 use dunlin_model::causal::TokenSecret;
 use dunlin_model::policy::{KeyPrefix, Policies, PolicyVersion};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// How often a node checks the credentials of the requests and transactions in progress.
@@ -33,10 +34,7 @@ pub struct Authenticator {
     synchronized: AtomicBool,
     /// Whether the node has stopped waiting for that, and serves under the policies on its disk.
     uses_saved_rules: AtomicBool,
-    created: Instant,
-    /// The milliseconds after `created` from which the node may have missed a revocation. Unlike a flag, a time also
-    /// passes while the process is paused.
-    trusted_until_ms: AtomicU64,
+    lease: Lease,
 }
 
 /// Whether clients without credentials are allowed while authentication is off.
@@ -85,8 +83,7 @@ impl Authenticator {
             passwords: PasswordVerifierCache::new(),
             synchronized: AtomicBool::new(true),
             uses_saved_rules: AtomicBool::new(false),
-            created: Instant::now(),
-            trusted_until_ms: AtomicU64::new(u64::MAX),
+            lease: Lease::unlimited(),
         }
     }
 
@@ -106,18 +103,15 @@ impl Authenticator {
         self.uses_saved_rules.store(true, Ordering::Release);
     }
 
-    /// Makes the node count as cut off after `time`, unless this is called again.
-    pub(crate) fn trust_for(&self, time: Duration) {
-        self.trusted_until_ms.store((self.created.elapsed() + time).as_millis() as u64, Ordering::Release);
-    }
-
-    pub(crate) fn is_cut_off(&self) -> bool {
-        self.created.elapsed() >= Duration::from_millis(self.trusted_until_ms.load(Ordering::Acquire))
+    /// Returns the lease without which the node counts as cut off.
+    pub fn lease(&self) -> &Lease {
+        &self.lease
     }
 
     /// Fails if this node is cut off from the majority, and so cannot know whether `caller` still has its access.
     pub fn check_majority(&self, caller: &Caller) -> Result<(), AccessDenied> {
-        let is_cut_off = caller.freshness().is_some_and(|rules| rules == RulesFreshness::Saved || self.is_cut_off());
+        let is_cut_off =
+            caller.freshness().is_some_and(|rules| rules == RulesFreshness::Saved || self.lease.has_ended());
         if is_cut_off && self.is_revocable(caller) { Err(AccessDenied::CutOff) } else { Ok(()) }
     }
 
@@ -164,6 +158,10 @@ impl Authenticator {
 
     /// Replaces the rules.
     pub fn publish(&self, policies: &Policies) {
+        // No revocation relies on leases before all nodes have confirmed that authentication is on.
+        if self.is_synchronized() && !self.rules.load().requires_authentication {
+            self.lease.renew(Instant::now());
+        }
         self.rules.store(Arc::new(self.rules.load().updated(policies)));
     }
 

@@ -11,6 +11,7 @@ mod authenticator;
 mod caller;
 mod compression;
 mod credential;
+mod lease;
 mod password;
 mod restores;
 mod rules;
@@ -27,6 +28,8 @@ pub use caller::{AccessDenied, Caller};
 pub use compression::NamespaceCompression;
 pub use credential::Credential;
 pub use dunlin_host::data_dir::ADMIN_TOKEN_FILE;
+pub use lease::Lease;
+pub(super) use lease::Renewals;
 pub use password::{LoginOrigin, MAX_PASSWORD_BYTES, PasswordHash};
 pub use restores::{OtherRestore, Restores};
 pub(super) use rules::{

@@ -13,6 +13,7 @@ pub fn create_authenticator(settings: &Settings, identity: &NodeIdentity) -> (Ar
     let admin = BearerToken::generate();
     let authenticator = Authenticator::new(&identity.policies, anonymous_access(settings), Some(admin.clone()));
     // Users and tokens may have changed on other nodes while this node was down.
+    authenticator.lease().end();
     let is_alone = identity.layout.nodes.iter().all(|node| node.id == identity.node);
     if !is_alone {
         authenticator.mark_unsynchronized();

@@ -2,6 +2,7 @@
 
 use super::backups::edits_to_record;
 use super::claims::Claims;
+use super::confirmation::{AUTHENTICATION_UNCONFIRMED, Impact, confirm};
 use super::entries::{
     Edits, MAX_REMOVED_USERS, certificate_entries, check_grant_list, check_user_name, import_edits, to_text,
 };
@@ -57,12 +58,15 @@ const MAX_WAIT_FOR_WRITES: Duration = Duration::from_secs(15);
 /// Maximum length of a token's note in bytes.
 const MAX_NOTE_BYTES: usize = 200;
 
-/// Changes the cluster's access policies. When a call succeeds, a majority of the nodes has saved the change, and it is in
-/// force on all responsive nodes. After [`PolicyError::NotDurable`], it is in force at least on this node.
-#[derive(Debug)]
+/// Changes the cluster's access policies. When a call succeeds, a majority of the nodes has saved the change, it is in
+/// force on all responsive nodes, and the others no longer serve an access that it has ended. After
+/// [`PolicyError::NotDurable`] or [`PolicyError::Unconfirmed`], it is in force at least on this node.
+#[derive(Debug, Clone)]
 pub struct AccessAdmin {
     /// Held from a check of the rules until the change that depends on it is in force on this node.
-    checking: Mutex<()>,
+    checking: Arc<Mutex<()>>,
+    /// The client that requests the changes, unless this node makes them itself.
+    caller: Option<Caller>,
     clock: ClusterClock,
     control: ControlHandle,
     authenticator: Arc<Authenticator>,
@@ -85,7 +89,13 @@ enum Expected {
 impl AccessAdmin {
     /// Creates the service, which changes policies through `control`.
     pub fn new(control: ControlHandle, authenticator: Arc<Authenticator>, clock: ClusterClock) -> AccessAdmin {
-        AccessAdmin { checking: Mutex::new(()), clock, control, authenticator }
+        AccessAdmin { checking: Arc::default(), caller: None, clock, control, authenticator }
+    }
+
+    /// Returns a service that checks `caller` again before each change, because a request can be slower than a revocation.
+    #[must_use]
+    pub fn for_caller(&self, caller: &Caller) -> AccessAdmin {
+        AccessAdmin { caller: Some(caller.clone()), ..self.clone() }
     }
 
     pub(crate) fn claims(&self, me: NodeId) -> Claims {
@@ -125,7 +135,7 @@ impl AccessAdmin {
     /// Changes or removes the settings of namespaces in one atomic change. The caller must have checked the results with
     /// [`Self::check_namespace`].
     pub async fn edit_namespaces(&self, switches: &[Switch]) -> Result<(), AccessError> {
-        self.apply(switches.iter().filter_map(Switch::policy_edit).collect()).await
+        self.apply(Impact::None, switches.iter().filter_map(Switch::policy_edit).collect()).await
     }
 
     /// Fails unless the namespace has settings, or was removed recently.
@@ -159,7 +169,7 @@ impl AccessAdmin {
         if edits.is_empty() {
             return Ok(());
         }
-        match self.apply_checked(checking, edits).await {
+        match self.apply_checked(checking, Impact::None, edits).await {
             // The change that follows must apply without a majority too, and reports this itself.
             Err(AccessError::Policy(PolicyError::NotDurable { .. })) => Ok(()),
             result => result,
@@ -195,7 +205,8 @@ impl AccessAdmin {
             fields.insert("password".into(), json!(hash_password(password, current).await?));
         }
         let checking = self.checking.lock().await;
-        if expected == Expected::Absent && self.authenticator.rules().users.contains_key(name) {
+        let exists = self.authenticator.rules().users.contains_key(name);
+        if expected == Expected::Absent && exists {
             return Err(AccessError::Exists(format!("user {name:?}")));
         }
         if let Some(grants) = request.grants {
@@ -209,7 +220,8 @@ impl AccessAdmin {
             fields.insert("certificates_from".into(), json!(removed_at));
         }
         let edit = if expected == Expected::Present { PolicyEdit::Update(fields) } else { PolicyEdit::Upsert(fields) };
-        self.apply_checked(checking, self.with_authentication_on(vec![(policy_of_user(name), edit)])).await
+        let impact = if exists { Impact::Revocation } else { Impact::NewCredential };
+        self.apply_checked(checking, impact, self.with_authentication_on(vec![(policy_of_user(name), edit)])).await
     }
 
     /// Returns the latest time at which an earlier user with this name may have been removed.
@@ -237,25 +249,33 @@ impl AccessAdmin {
         }
         edits.push((policy, PolicyEdit::Remove));
         edits.push((policy_of_removed_user(name), PolicyEdit::Set(String::new())));
-        self.apply_checked(checking, self.with_authentication_kept(edits)).await
+        self.apply_checked(checking, Impact::Revocation, self.with_authentication_kept(edits)).await
     }
 
     /// Turns authentication on. Without an admin, only the admin token of a node can then create one.
     pub async fn enable_authentication(&self) -> Result<(), AccessError> {
-        self.apply(switch(AUTHENTICATION_ENTRY, AUTHENTICATION_DISABLED)).await
+        self.apply(Impact::Revocation, self.turning_authentication_on()).await
     }
 
     /// Turns authentication off, until it is enabled or a user or token is written. Users and tokens are kept.
     pub async fn disable_authentication(&self) -> Result<(), AccessError> {
         let checking = self.checking.lock().await;
-        self.apply_checked(checking, switch(AUTHENTICATION_DISABLED, AUTHENTICATION_ENTRY)).await
+        self.apply_checked(checking, Impact::None, switch(AUTHENTICATION_DISABLED, AUTHENTICATION_ENTRY)).await
     }
 
     /// Adds the edits that save that authentication is on, unless that is already saved.
     fn with_authentication_on(&self, mut edits: Edits) -> Edits {
         let rules = self.authenticator.rules();
         if !rules.has_policy(AUTHENTICATION_ENTRY) || rules.has_policy(AUTHENTICATION_DISABLED) {
-            edits.extend(switch(AUTHENTICATION_ENTRY, AUTHENTICATION_DISABLED));
+            edits.extend(self.turning_authentication_on());
+        }
+        edits
+    }
+
+    fn turning_authentication_on(&self) -> Edits {
+        let mut edits = switch(AUTHENTICATION_ENTRY, AUTHENTICATION_DISABLED);
+        if !self.authenticator.rules().requires_authentication {
+            edits.push((AUTHENTICATION_UNCONFIRMED.into(), PolicyEdit::Set("true".into())));
         }
         edits
     }
@@ -292,7 +312,7 @@ impl AccessAdmin {
 
     /// Stores a client certificate. A revoked one stays revoked.
     pub async fn register_certificate(&self, fingerprint: &str, certificate: &Certificate) -> Result<(), AccessError> {
-        self.apply(certificate_entries(fingerprint, certificate)?).await
+        self.apply(Impact::Revocation, certificate_entries(fingerprint, certificate)?).await
     }
 
     /// Revokes a stored client certificate.
@@ -300,7 +320,7 @@ impl AccessAdmin {
         if !self.authenticator.rules().certificates.contains_key(fingerprint) {
             return Err(AccessError::NotFound(format!("certificate {fingerprint:?}")));
         }
-        self.apply(self.certificate_revocations(|id, _| id == fingerprint)?).await
+        self.apply(Impact::Revocation, self.certificate_revocations(|id, _| id == fingerprint)?).await
     }
 
     fn certificate_revocations(&self, matches: impl Fn(&str, &Certificate) -> bool) -> Result<Edits, AccessError> {
@@ -311,7 +331,7 @@ impl AccessAdmin {
         Ok(entries)
     }
 
-    /// Creates a token. Its lifetime starts now. A token that is not durable yet is returned with that error, because it
+    /// Creates a token. Its lifetime starts now. A token that is not confirmed yet is returned with that error, because it
     /// may be the only credential of the cluster.
     pub async fn create_token(
         &self,
@@ -331,9 +351,11 @@ impl AccessAdmin {
             Token { hash: token.hash().to_hex().to_string(), grants, created_at: now, created_by, expires_at, note };
         let edits = vec![(policy_of_token(token.id()), PolicyEdit::Set(to_text(&stored)?))];
         let created = NewToken { id: token.id().into(), token: token.reveal() };
-        match self.apply(self.with_authentication_on(edits)).await {
+        match self.apply(Impact::NewCredential, self.with_authentication_on(edits)).await {
             Ok(()) => Ok((created, None)),
-            Err(AccessError::Policy(error @ PolicyError::NotDurable { .. })) => Ok((created, Some(error))),
+            Err(AccessError::Policy(error @ (PolicyError::NotDurable { .. } | PolicyError::Unconfirmed { .. }))) => {
+                Ok((created, Some(error)))
+            }
             Err(error) => Err(error),
         }
     }
@@ -347,7 +369,8 @@ impl AccessAdmin {
             return Err(AccessError::NotFound(format!("token {shown:?}")));
         }
         self.check_last_admin(&policy, id)?;
-        self.apply_checked(checking, self.with_authentication_kept(vec![(policy, PolicyEdit::Remove)])).await
+        let edits = self.with_authentication_kept(vec![(policy, PolicyEdit::Remove)]);
+        self.apply_checked(checking, Impact::Revocation, edits).await
     }
 
     /// Records a restore until [`Self::remove_restore`]. Waits for the writes that nodes have admitted without the record.
@@ -364,7 +387,8 @@ impl AccessAdmin {
         let policy = policy_of_restore(id);
         let marker = before.restores.new_marker(marker, caller);
         before.restores.check_no_other(id, &marker)?;
-        self.apply_checked(checking, vec![(policy.clone(), PolicyEdit::Set(to_text(&marker)?))]).await?;
+        let edits = vec![(policy.clone(), PolicyEdit::Set(to_text(&marker)?))];
+        self.apply_checked(checking, Impact::Revocation, edits).await?;
         // Of two restores that begin on different nodes at once, at least one has the marker of the other by now.
         let checked = self.authenticator.rules().restores.check_no_other(id, &marker);
         let error = match checked {
@@ -376,7 +400,7 @@ impl AccessAdmin {
             },
         };
         if !before.has_policy(&policy) {
-            self.apply(vec![(policy, PolicyEdit::Remove)]).await?;
+            self.apply(Impact::None, vec![(policy, PolicyEdit::Remove)]).await?;
         }
         Err(error)
     }
@@ -386,7 +410,7 @@ impl AccessAdmin {
         let policy = policy_of_restore(id);
         self.check_exists(&policy, || format!("restore {id:?}"))?;
         let edits = self.authenticator.rules().restores.ending(id);
-        self.apply(edits).await
+        self.apply(Impact::Revocation, edits).await
     }
 
     /// Adds or replaces credentials in one atomic change. Other users and tokens are kept. Expired tokens are left out,
@@ -406,7 +430,7 @@ impl AccessAdmin {
             edits = self.with_authentication_on(edits);
         }
         edits.extend(import_edits(&before, new, self.clock.confirmed_now())?);
-        self.apply_checked(checking, edits).await
+        self.apply_checked(checking, Impact::Revocation, edits).await
     }
 
     /// Records that a backup has completed at `now`, without waiting until the record reaches the other nodes.
@@ -420,15 +444,20 @@ impl AccessAdmin {
         self.submit(vec![(entry_name(backup.kind, &backup.prefix), PolicyEdit::Remove)]).await
     }
 
-    /// Periodically removes tokens and certificates that expired more than a day ago.
-    /// Never returns. Every node runs this; a removal by one node replicates to the others.
-    pub async fn sweep_expired(&self) {
+    /// Periodically removes tokens and certificates that expired more than a day ago, and asks the nodes that have not
+    /// confirmed authentication again. Never returns. Every node runs this; a removal by one node replicates to the others.
+    pub async fn sweep(&self) {
         let mut due = tokio::time::interval(SWEEP_INTERVAL);
         due.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             due.tick().await;
             if let Err(error) = self.remove_expired(EXPIRED_TOKEN_RETENTION).await {
                 tracing::debug!(%error, "failed to remove expired tokens and certificates");
+            }
+            if self.authenticator.rules().has_policy(AUTHENTICATION_UNCONFIRMED)
+                && let Err(error) = confirm(&self.control, &self.authenticator, Impact::NewCredential, Vec::new()).await
+            {
+                tracing::warn!(%error, "some nodes may still serve clients without credentials");
             }
         }
     }
@@ -482,22 +511,26 @@ impl AccessAdmin {
     }
 
     /// Makes all edits or none, and waits for the other nodes.
-    async fn apply(&self, edits: Edits) -> Result<(), AccessError> {
-        let names = names_in(&edits);
-        self.apply_locally(edits).await?;
-        self.confirm(names).await
+    async fn apply(&self, impact: Impact, edits: Edits) -> Result<(), AccessError> {
+        self.apply_checked(self.checking.lock().await, impact, edits).await
     }
 
-    /// Like [`Self::apply`], but releases `checking` before the wait, so that unreachable nodes do not delay the next change.
-    async fn apply_checked(&self, checking: MutexGuard<'_, ()>, edits: Edits) -> Result<(), AccessError> {
-        let names = names_in(&edits);
+    /// Like [`Self::apply`], after a check. Releases `checking` before the wait, so that unreachable nodes do not delay the
+    /// next change.
+    async fn apply_checked(
+        &self,
+        checking: MutexGuard<'_, ()>,
+        impact: Impact,
+        edits: Edits,
+    ) -> Result<(), AccessError> {
+        if let Some(caller) = &self.caller {
+            self.authenticator.authorize_policy_change(caller)?;
+            self.authenticator.confirm(caller, self.clock.now())?;
+        }
+        let names = edits.iter().map(|(name, _)| name.clone()).collect();
         self.apply_locally(edits).await?;
         drop(checking);
-        self.confirm(names).await
-    }
-
-    async fn confirm(&self, names: Vec<String>) -> Result<(), AccessError> {
-        Ok(self.control.confirm_policies(names).await.ok_or(AccessError::ShuttingDown)??)
+        confirm(&self.control, &self.authenticator, impact, names).await
     }
 
     /// Makes all edits or none on this node. If they exceed a limit, expired entries make room.
@@ -518,10 +551,6 @@ impl AccessAdmin {
     async fn submit(&self, edits: Edits) -> Result<(), AccessError> {
         Ok(self.control.edit_policies(edits).await.ok_or(AccessError::ShuttingDown)??)
     }
-}
-
-fn names_in(edits: &Edits) -> Vec<String> {
-    edits.iter().map(|(name, _)| name.clone()).collect()
 }
 
 /// Returns the edits that replace the policy `off` by the policy `on`.

@@ -1,6 +1,6 @@
 //! The errors of changes to the policies.
 
-use crate::auth::OtherRestore;
+use crate::auth::{AccessDenied, OtherRestore};
 use dunlin_model::policy::PolicyError;
 
 /// The reason that a change to the access policies failed.
@@ -18,6 +18,9 @@ pub enum AccessError {
          same name; retry"
     )]
     Undecided,
+    /// The caller has lost its access since its request arrived, or may have.
+    #[error(transparent)]
+    Denied(#[from] AccessDenied),
     /// The request is invalid.
     #[error("{0}")]
     Invalid(String),

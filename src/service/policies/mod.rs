@@ -3,11 +3,13 @@
 mod access_admin;
 mod backups;
 mod claims;
+mod confirmation;
 mod entries;
 mod error;
-mod majority;
+mod renewal;
 
 pub use access_admin::AccessAdmin;
 pub use claims::Claims;
+pub(crate) use confirmation::{Impact, confirm};
 pub use error::AccessError;
-pub use majority::follow_majority;
+pub use renewal::renew_lease;

@@ -11,4 +11,5 @@ mod namespace_file;
 mod namespaces;
 mod restarts;
 mod restore;
+mod revocation;
 mod settings;

@@ -133,10 +133,20 @@ fn node_without_a_majority_grants_nothing_and_serves_only_weak_quorums() {
     assert_eq!(status(create()), 503);
     wait_for("the node to stop trusting its tokens", || (status(read()) == 503).then_some(()));
     assert_eq!(status(Request::put(b"key", "forged").query("w", "1").query("r", "1")), 503);
-    for path in ["/admin/tokens", "/metrics", "/cluster/events", "/kv/site/1?r=1"] {
+    for path in ["/admin/tokens", "/cluster/events", "/kv/site/1?r=1"] {
         assert_eq!(status(Request::raw(Method::GET, path)), 503, "{path}");
     }
     assert_eq!(status(Request::raw(Method::GET, "/cluster/ring")), 200);
+    wait_for("the metric for the alert", || {
+        let metrics = send_as(&token, Request::raw(Method::GET, "/metrics"));
+        assert_eq!(metrics.status, 200);
+        let text = String::from_utf8_lossy(&metrics.body);
+        text.lines()
+            .filter_map(|line| line.strip_prefix("dunlin_unavailable_partitions "))
+            .find(|count| *count != "0")
+            .map(drop)
+    });
+    assert_eq!(node.send(Request::raw(Method::GET, "/metrics")).status, 401);
     let report = succeeds(&["cluster", "status", "--url", &url, "--token", token.trim_start_matches("Bearer ")]);
     assert!(report.contains("down") && report.contains("admin-token"), "{report}");
     let scoped = json!({"prefix": "k", "role": "read", "ttl": "1h"});

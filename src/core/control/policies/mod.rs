@@ -17,5 +17,5 @@ mod replicator;
 mod tests;
 
 pub(super) use confirmation::PolicyReplicas;
-pub use confirmation::{PolicyQuorum, RESPONSIVE_TIME};
+pub use confirmation::{POLICY_LEASE, PolicyQuorum, RESPONSIVE_TIME};
 pub use replicator::{PolicyEffect, PolicyInput, PolicyReplicator};

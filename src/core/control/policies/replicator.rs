@@ -86,8 +86,8 @@ pub enum PolicyInput {
         edits: Vec<(String, PolicyEdit)>,
     },
     /// Waits until a quorum of the nodes has saved the current state of some entries, and until it is in force on all
-    /// responsive nodes. Gets exactly one [`PolicyEffect::Written`] within five seconds. A client's change is
-    /// acknowledged only after this (policy-quorum rule).
+    /// responsive nodes. Gets exactly one [`PolicyEffect::Written`] within five seconds, or 16 if it waits for leases.
+    /// A client's change is acknowledged only after this (policy-quorum rule).
     Confirm {
         /// A request id chosen by the driver, unique among requests in flight.
         request: u64,
@@ -283,17 +283,21 @@ impl PolicyReplicator {
     pub(crate) fn advance_confirmations(
         &mut self,
         now: Time,
-        replicas: impl FnOnce() -> PolicyReplicas,
+        replicas: impl FnOnce(&Policies) -> PolicyReplicas,
         effects: &mut Vec<PolicyEffect>,
     ) {
         if self.confirmations.is_empty() {
             return;
         }
-        let replicas = replicas();
+        let replicas = replicas(&self.saved);
         let mut waiting = 0;
         self.confirmations.retain(|&id, confirmation| {
-            let checked_at = if waiting < MAX_CONFIRMATIONS { now } else { Time::NEVER };
-            if let Some(result) = confirmation.outcome(checked_at, &replicas) {
+            let outcome = if waiting < MAX_CONFIRMATIONS {
+                confirmation.outcome(now, &replicas)
+            } else {
+                Some(confirmation.result(now, &replicas))
+            };
+            if let Some(result) = outcome {
                 effects.push(PolicyEffect::Written { request: confirmation.request(), result });
                 return false;
             }

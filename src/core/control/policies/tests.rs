@@ -1,15 +1,18 @@
 //! Tests of policy replicators on a lossy network, with disks that survive restarts.
 
-use super::{PolicyEffect, PolicyInput, PolicyReplicas, PolicyReplicator};
+use super::{POLICY_LEASE, PolicyEffect, PolicyInput, PolicyQuorum, PolicyReplicas, PolicyReplicator};
 use crate::replication::PolicyMessage;
 use dunlin_model::base::{NodeId, Now, Random, Time, WallTime};
 use dunlin_model::policy::{Policies, PolicyEdit, PolicyError};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 fn write(request: u64, name: &str, value: Option<&str>) -> PolicyInput {
     PolicyInput::Write { request, edits: vec![(name.into(), value.map(str::to_owned).into())] }
 }
+
+/// Requests from this id on may get their responses in any order.
+const FIRST_CONCURRENT_REQUEST: u64 = 1 << 32;
 
 struct Cluster {
     replicators: Vec<PolicyReplicator>,
@@ -22,6 +25,10 @@ struct Cluster {
     /// The nodes that receive nothing, and those whose disk is full.
     frozen: Vec<usize>,
     full: Vec<usize>,
+    /// The senders and receivers whose messages are lost.
+    cut: BTreeSet<(usize, usize)>,
+    /// The responses to [`Cluster::confirm`].
+    confirmed: BTreeMap<u64, Result<(), PolicyError>>,
     /// Each node that reported `Synced`, with its disk contents at that time.
     synced: Vec<(usize, Policies)>,
 }
@@ -31,9 +38,21 @@ impl Cluster {
         let replicator = |node| PolicyReplicator::new(NodeId(node), Policies::default(), Random::from_seed(node));
         let (replicators, disks) = ((0..nodes as u64).map(replicator).collect(), vec![Policies::default(); nodes]);
         let random = Random::from_seed(9);
-        let (written, frozen, full, synced) = Default::default();
-        let mut cluster =
-            Self { replicators, disks, now: Time(1), random, loss, sent: 0, written, frozen, full, synced };
+        let (written, frozen, full, cut, confirmed, synced) = Default::default();
+        let mut cluster = Self {
+            replicators,
+            disks,
+            now: Time(1),
+            random,
+            loss,
+            sent: 0,
+            written,
+            frozen,
+            full,
+            cut,
+            confirmed,
+            synced,
+        };
         (0..nodes).for_each(|node| cluster.connect(node));
         cluster
     }
@@ -53,7 +72,11 @@ impl Cluster {
                 continue;
             }
             let everyone: BTreeSet<NodeId> = (0..self.replicators.len() as u64).map(NodeId).collect();
-            let replicas = || PolicyReplicas { layouts: vec![everyone.clone()], reachable: everyone };
+            let replicas = |_: &Policies| PolicyReplicas {
+                layouts: vec![everyone.clone()],
+                reachable: everyone.clone(),
+                servers: everyone,
+            };
             self.replicators[node].handle(now, input, &mut effects);
             self.replicators[node].advance_confirmations(now.time, replicas, &mut effects);
             for effect in effects {
@@ -63,7 +86,7 @@ impl Cluster {
                             self.sent += 1;
                             assert!(self.sent < 100_000, "endless message loop");
                             let (from, message) = (NodeId(node as u64), message.clone());
-                            if !self.random.chance(self.loss) {
+                            if !self.random.chance(self.loss) && !self.cut.contains(&(node, to.0 as usize)) {
                                 queue.push_back((to.0 as usize, PolicyInput::Message { from, message }));
                             }
                         }
@@ -80,6 +103,9 @@ impl Cluster {
                         assert_eq!(*policies, self.disks[node], "published policies must be durable")
                     }
                     PolicyEffect::Synced => self.synced.push((node, self.disks[node].clone())),
+                    PolicyEffect::Written { request, result } if request >= FIRST_CONCURRENT_REQUEST => {
+                        self.confirmed.insert(request, result);
+                    }
                     PolicyEffect::Written { request, result } => {
                         assert_eq!(request, self.written.len() as u64);
                         self.written.push(result);
@@ -114,6 +140,14 @@ impl Cluster {
             self.pass(1);
         }
         panic!("no response");
+    }
+
+    /// Starts a confirmation, and returns the id under which `confirmed` gets its response.
+    fn confirm(&mut self, node: usize, names: &[&str], quorum: PolicyQuorum) -> u64 {
+        let request = self.random.u64() | FIRST_CONCURRENT_REQUEST;
+        let names = names.iter().map(|name| (*name).to_owned()).collect();
+        self.input(node, PolicyInput::Confirm { request, names, quorum });
+        request
     }
 
     fn restart(&mut self, node: usize) {
@@ -333,4 +367,62 @@ fn node_with_a_full_disk_applies_a_change_but_does_not_count_toward_the_majority
     assert_eq!(cluster.values("a"), [Some("1"); 3]);
     cluster.full.pop();
     assert_eq!(cluster.confirmed_write("2"), (Ok(()), 0));
+}
+
+#[test]
+fn revocation_waits_only_for_nodes_that_do_not_confirm_it() {
+    let mut cluster = Cluster::new(3, 0.0);
+    cluster.write(0, "a", Some("revoked"));
+    let quorums = [PolicyQuorum::EveryLeaseholder, PolicyQuorum::EveryServer, PolicyQuorum::Renewal];
+    for quorum in quorums {
+        let request = cluster.confirm(0, &["a"], quorum);
+        assert_eq!(cluster.confirmed[&request], Ok(()));
+    }
+    cluster.frozen.push(2);
+    let [leaseholders, servers, renewal] = quorums.map(|quorum| cluster.confirm(0, &["a"], quorum));
+    assert_eq!(cluster.confirmed[&renewal], Ok(()));
+    cluster.pass(POLICY_LEASE.as_secs());
+    assert_eq!(cluster.confirmed[&servers], Err(PolicyError::Unconfirmed { acks: 2, required: 3 }));
+    assert_eq!(cluster.confirmed.get(&leaseholders), None);
+    cluster.pass(1);
+    assert_eq!(cluster.confirmed[&leaseholders], Ok(()));
+}
+
+/// Renews leases and revokes entries while links fail at random, and checks the lease rule after each step.
+#[test]
+fn no_node_with_a_lease_lacks_a_revocation_that_has_returned() {
+    let mut outlived_leases = 0;
+    for seed in 0..12 {
+        let nodes = 3 + seed as usize % 3;
+        let mut cluster = Cluster { random: Random::from_seed(seed), ..Cluster::new(nodes, 0.0) };
+        let mut leases = vec![Time(0); nodes];
+        let (mut renewals, mut revocations) = (Vec::new(), Vec::new());
+        for step in 0..600 {
+            let node = cluster.random.between(0, nodes as u64 - 1) as usize;
+            if cluster.random.chance(0.01) {
+                let links = (0..nodes).flat_map(|from| (0..nodes).map(move |to| (from, to)));
+                let is_cut = |(from, to): &(usize, usize)| *from == node || *to == node || cluster.random.chance(0.2);
+                cluster.cut = links.filter(is_cut).collect();
+            } else if cluster.random.chance(0.3) {
+                renewals.push((cluster.confirm(node, &[], PolicyQuorum::Renewal), node, cluster.now));
+            } else if cluster.random.chance(0.05) {
+                let name = format!("revoked-certificate/{step}");
+                cluster.write(node, &name, Some("x"));
+                revocations.push((cluster.confirm(node, &[&name], PolicyQuorum::EveryLeaseholder), name));
+            }
+            cluster.now.0 += 100_000;
+            (0..nodes).for_each(|node| cluster.input(node, PolicyInput::Tick));
+            let has_succeeded = |request: &u64| cluster.confirmed.get(request) == Some(&Ok(()));
+            for (_, node, started) in renewals.extract_if(.., |(request, ..)| has_succeeded(request)) {
+                leases[node] = leases[node].max(started + POLICY_LEASE);
+            }
+            for (_, name) in revocations.iter().filter(|(request, _)| has_succeeded(request)) {
+                for (node, _) in cluster.values(name).iter().enumerate().filter(|(_, value)| value.is_none()) {
+                    assert!(leases[node] <= cluster.now, "seed {seed}, step {step}: node {node} lacks {name}");
+                    outlived_leases += 1;
+                }
+            }
+        }
+    }
+    assert!(outlived_leases > 0, "no revocation has returned while a node was cut off");
 }
