@@ -127,11 +127,7 @@ impl Cluster {
         let request = self.written.len();
         self.input(
             0,
-            PolicyInput::Confirm {
-                request: request as u64,
-                names: vec!["a".into()],
-                quorum: super::PolicyQuorum::Majority,
-            },
+            PolicyInput::Confirm { request: request as u64, names: vec!["a".into()], quorum: PolicyQuorum::Majority },
         );
         for seconds in 0..10 {
             if let Some(result) = self.written.get(request) {
@@ -177,7 +173,7 @@ fn confirmation_without_names_fetches_the_entries_of_the_quorum() {
     cluster.frozen = vec![0];
     cluster.write(1, "token", Some("revoked"));
     cluster.frozen.clear();
-    cluster.input(0, PolicyInput::Confirm { request: 1, names: Vec::new(), quorum: super::PolicyQuorum::Majority });
+    cluster.input(0, PolicyInput::Confirm { request: 1, names: Vec::new(), quorum: PolicyQuorum::Majority });
     assert_eq!(cluster.written, [Ok(()), Ok(())]);
     assert_eq!(cluster.values("token"), [Some("revoked"); 3]);
 }
