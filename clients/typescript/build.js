@@ -12,17 +12,21 @@ function run(command) {
 
 // npm only links a folder, and does not install the dependencies of one outside the project.
 const manifest = JSON.parse(readFileSync("package.json", "utf8"));
-if (["typescript", ...Object.keys(manifest.dependencies)].some((name) => !existsSync(`node_modules/${name}`))) {
+if (
+  ["typescript", "@types/node", ...Object.keys(manifest.dependencies)].some(
+    (name) => !existsSync(`node_modules/${name}`),
+  )
+) {
   run("npm ci --prefix . --global=false --include=dev --ignore-scripts --no-audit --no-fund");
 }
 
 const tsc = "node node_modules/typescript/bin/tsc";
 rmSync("dist", { recursive: true, force: true });
-run(tsc);
+run(`${tsc} --project tsconfig.build.json`);
 const commonJs = "--module commonjs --moduleResolution node10 --outDir dist/cjs";
-// The types of Node.js are not installed here. `.ci/lint` checks this file.
+// `.ci/lint` checks this file.
 const testing = "node/testing.ts --noCheck --noResolve --declaration --target es2022";
-run(`${tsc} --noCheck --esModuleInterop ${commonJs}`);
+run(`${tsc} --project tsconfig.build.json --noCheck --esModuleInterop ${commonJs}`);
 run(`${tsc} ${testing} ${commonJs}`);
 const imports = JSON.parse(JSON.stringify(manifest.imports).replaceAll("./dist/", "./"));
 writeFileSync("dist/cjs/package.json", JSON.stringify({ type: "commonjs", imports }));

@@ -8,6 +8,7 @@ const { RateLimitStore, sessionStore } = require("dunlin/express");
 const { KeyvDunlin } = require("dunlin/keyv");
 const { MemoryStore } = require("express-rate-limit");
 const session = require("express-session");
+const { numbers, seeded } = require("./support.cjs");
 
 const db = new Dunlin(process.env.DUNLIN_URL);
 const down = new Dunlin("http://127.0.0.1:1", { retryFor: 0 });
@@ -54,44 +55,68 @@ for (const prefix of ["sessions/", "strong/sessions/"]) {
     });
   });
 
+  test(`random calls under ${prefix} have the results that they have in memory`, async (context) => {
+    let now;
+    const start = Date.now();
+    context.mock.method(Date, "now", () => now);
+    for (const seed of [1, 2, 3]) {
+      const stores = [sessionStore(session, db, { prefix: `${prefix}random${seed}/` }), new session.MemoryStore()];
+      await compare(stores, async (raw, see) => {
+        const store = promised(raw);
+        const random = seeded(seed);
+        now = start;
+        for (let round = 0; round < 15; round++) {
+          const calls = numbers(8).map((step) => {
+            const id = ["a", "b", "~destroyed/a"][random(3)];
+            const maxAge = random(4) * 60_000;
+            const data = { cookie: { originalMaxAge: maxAge, expires: new Date(now + maxAge) }, round, step };
+            const name = ["set", "set", "set", "touch", "touch", "get", "get", "get", "destroy", "clear"][random(10)];
+            const result = store[name](...{ set: [id, data], touch: [id, data], get: [id], destroy: [id], clear: [] }[name]);
+            return result.then((value) => (name === "get" ? value : null));
+          });
+          see(await Promise.all([...calls, store.all(), store.length()]));
+          now += random(3) * 60_000;
+        }
+      });
+    }
+  });
+
   test(`a session under ${prefix} that expires during its request is saved, unless it was also ended`, async (context) => {
     const store = promised(sessionStore(session, db, { prefix: `${prefix}late/` }));
     const endings = { expired: () => {}, destroyed: store.destroy, cleared: () => store.clear() };
     for (const [id, end] of Object.entries(endings)) {
-      await store.set(id, { cookie: cookie(0) });
-      await db.touch(`${prefix}late/${id}`, HOUR);
+      await store.set(id, { cookie: { originalMaxAge: 60_000, expires: new Date(Date.now() + 60_000) } });
       const running = await store.load(id);
-      await db.touch(`${prefix}late/${id}`, 1);
-      while (await store.get(id));
-      const later = context.mock.method(Date, "now", () => new Date().getTime() + 2 * HOUR);
+      const later = context.mock.method(Date, "now", () => new Date().getTime() + 120_000);
+      await store.touch(id, running.touch());
+      assert.equal(await store.get(id), null);
       await end(id);
       await store.set(id, Object.assign(running, { cart: "tea" }));
       assert.equal((await store.get(id))?.cart, id === "expired" ? "tea" : undefined, id);
+      assert.equal(await db.count({ prefix: `${prefix}late/` }), id === "cleared" ? 0 : 1);
       later.mock.restore();
     }
   });
 
-  test(`a session under ${prefix} stays ended if it is loaded, expires and is saved during a clear`, async (context) => {
-    const options = { prefix: `${prefix}clearing/` };
-    const store = promised(sessionStore(session, db, options));
-    await store.set("ada", { cookie: cookie(0) });
-    await db.touch(`${options.prefix}ada`, HOUR);
-    let offset = 0;
-    context.mock.method(Date, "now", () => new Date().getTime() + offset);
-    const other = new Dunlin(process.env.DUNLIN_URL);
-    context.mock.method(other, "writeAll", async (deletes) => {
-      offset = 1000;
-      const running = await store.load("ada");
-      const results = await db.writeAll(deletes);
-      offset = 2 * HOUR;
-      await store.set("ada", running);
-      return results;
-    });
-    assert.equal(await promised(sessionStore(session, other, options)).clear(), 1);
-    assert.equal(await store.get("ada"), null);
+  test(`a session under ${prefix} without an expiry ends when it is idle, and a save after its key fails`, async (context) => {
+    const store = promised(sessionStore(session, db, { prefix: `${prefix}idle/`, ttl: HOUR }));
+    await store.set("ada", { cookie: { originalMaxAge: null } });
+    const running = await store.load("ada");
+    context.mock.method(Date, "now", () => new Date().getTime() + 3 * HOUR);
+    assert.deepEqual([await store.get("ada"), await store.length()], [null, 0]);
+    await db.delete(`${prefix}idle/ada`);
+    await assert.rejects(store.set("ada", running), /regenerate/);
   });
 
-  test(`a session under ${prefix} stays ended if its logout could not write a marker`, async () => {
+  test(`the markers of release 0.5.0 under ${prefix} are no sessions`, async () => {
+    const store = promised(sessionStore(session, db, { prefix: `${prefix}old/` }));
+    for (const id of ["~destroyed/", "~destroyed/ada"]) await db.set(`${prefix}old/${id}`, Date.now() + 24 * HOUR, { ttl: HOUR });
+    await store.set("ada", { cookie: {} });
+    assert.deepEqual([Object.keys(await store.all()), await store.length(), await store.get("~destroyed/ada")], [["ada"], 1, null]);
+    assert.equal(await store.clear(), 1);
+  });
+
+  test(`a session under ${prefix} stays ended if its key is deleted`, async () => {
     const store = promised(sessionStore(session, db, { prefix: `${prefix}unmarked/` }));
     await store.set("ada", { cookie: cookie(0) });
     const running = await store.load("ada");

@@ -2,37 +2,16 @@
 
 const assert = require("node:assert/strict");
 const dns = require("node:dns");
-const { once } = require("node:events");
-const { createServer, request: httpRequest } = require("node:http");
 const { buffer } = require("node:stream/consumers");
 const { test } = require("node:test");
+const { setTimeout: sleep } = require("node:timers/promises");
+const v8 = require("node:v8");
+const vm = require("node:vm");
+const zlib = require("node:zlib");
 const { Dunlin, OutcomeUnknownError, UnavailableError } = require("dunlin");
+const { NODE, never, numbers, proxy } = require("./support.cjs");
 
-const NODE = process.env.DUNLIN_URL;
 const direct = new Dunlin(NODE);
-const numbers = (count) => Array.from({ length: count }, (_, number) => number);
-const never = () => new Promise(() => {});
-
-/** Returns a URL and its calls. `intercept` can delay a call, and returns true if it has responded itself. */
-async function proxy(context, intercept = () => {}) {
-  const calls = [];
-  const server = createServer(async (request, response) => {
-    const { method, url, headers } = request;
-    const body = await buffer(request);
-    const forward = async () => {
-      const [reply] = await once(httpRequest(NODE + url, { method, headers }).end(body), "response");
-      return { status: reply.statusCode, headers: reply.headers, body: await buffer(reply) };
-    };
-    const call = { method, url, headers, body: String(body), response, forward };
-    if (!/^\/(livez|cluster)/.test(url)) calls.push(call);
-    if (await intercept(call)) return;
-    const reply = await forward();
-    response.writeHead(reply.status, reply.headers).end(reply.body);
-  });
-  context.after(() => server.close().closeAllConnections());
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  return { url: `http://127.0.0.1:${server.address().port}`, calls };
-}
 
 test("concurrent calls share a request, and keep their own results", async (context) => {
   const { url, calls } = await proxy(context);
@@ -148,4 +127,85 @@ test("calls and watches wait for a slow name server", async (context) => {
   assert.ok(mock.callCount() < 10);
   assert.equal((await watch.next()).value.key, "named");
   await watch.return();
+});
+
+test("a frozen node fails only the calls in flight", async (context) => {
+  let isFrozen = false;
+  const nodes = [await proxy(context, () => isFrozen && never()), await proxy(context), await proxy(context)];
+  const db = new Dunlin(nodes.map(({ url }) => url), { retryFor: 0 });
+  await db.set("frozen/first", 1);
+  isFrozen = true;
+  const results = await Promise.allSettled(numbers(400).map((number) => db.set(`frozen/${number % 200}`, number)));
+  const failures = results.filter(({ reason }) => reason);
+  assert.ok(failures.length > 0 && failures.length <= 64, `${failures.length} calls have failed`);
+  assert.equal(await direct.count({ prefix: "frozen/" }), 201);
+  assert.ok(nodes[1].calls.length < 100, "the writes are still combined");
+});
+
+test("calls do not each wait for a cluster that the calls before them have found down", { timeout: 60_000 }, async (context) => {
+  const { url, calls } = await proxy(context, ({ url }) => url.startsWith("/batch") || url.startsWith("/kv") ? never() : false);
+  const db = new Dunlin(url, { timeout: 100, retryFor: 0 });
+  const results = await Promise.allSettled(numbers(1000).map((number) => (number % 2 ? db.set("down", 1) : db.get(`down/${number}`))));
+  assert.ok(results.every(({ reason }) => reason instanceof UnavailableError || reason instanceof OutcomeUnknownError));
+  assert.ok(calls.length < 20, `${calls.length} requests`);
+});
+
+test("calls do not each wait for a key that the node has refused to the calls before them", { timeout: 60_000 }, async (context) => {
+  const { url, calls } = await proxy(context, ({ url, response }) => {
+    const problem = JSON.stringify({ type: "urn:dunlin:too_few_replicas", code: "too_few_replicas", status: 503 });
+    return url.startsWith("/kv/refused") && response.writeHead(503, { "content-type": "application/problem+json" }).end(problem);
+  });
+  const db = new Dunlin(url, { timeout: 500, retryFor: 1000 });
+  let hasEnded = false;
+  const refused = Promise.all(numbers(500).map(() => assert.rejects(db.set("refused", 1), UnavailableError))).finally(() => (hasEnded = true));
+  while (!hasEnded) await sleep(100).then(() => db.get("served"));
+  await refused;
+  assert.ok(calls.filter(({ method }) => method === "PUT").length < 100);
+});
+
+test("a busy node gets no repeats of its reads", async (context) => {
+  const { url, calls } = await proxy(context, ({ url }) => url.startsWith("/batch") && sleep(500));
+  const db = new Dunlin(url);
+  await Promise.all(numbers(192).map((number) => db.get(`busy/${number}`)));
+  // Two single reads show that the node is busy.
+  assert.ok(calls.flatMap(({ body }) => JSON.parse(body).ops).length <= 192 + 2);
+});
+
+test("a stream decodes its value as fetch does", async () => {
+  const text = "abc".repeat(1000);
+  const encodings = { gzip: zlib.gzipSync(text), deflate: zlib.deflateSync(text), br: zlib.brotliCompressSync(text), identity: Buffer.from(text) };
+  encodings["deflate, gzip"] = zlib.gzipSync(encodings.deflate);
+  for (const [name, bytes] of Object.entries(encodings)) {
+    await direct.set("encoded", bytes, { headers: { "content-encoding": name } });
+    assert.equal(await new Response(await direct.getStream("encoded")).text(), text, name);
+  }
+  await direct.set("encoded", Buffer.from("no gzip"), { headers: { "content-encoding": "gzip" } });
+  await assert.rejects(buffer(await direct.getStream("encoded")), UnavailableError);
+});
+
+test("dropped clients, watches and streams leave nothing behind", { timeout: 60_000 }, async (context) => {
+  v8.setFlagsFromString("--expose-gc");
+  const collectGarbage = vm.runInNewContext("gc");
+  let open = 0;
+  const { url } = await proxy(context, ({ url, headers, response }) => {
+    if (!url.startsWith("/watch") && !url.startsWith("/kv/endless")) return false;
+    open += 1;
+    response.on("close", () => (open -= 1)).writeHead(200, { "dunlin-cluster": headers["dunlin-cluster"], "content-length": 1000 });
+    response.write("event: synced\nid: a\ndata: {}\n\n");
+    return true;
+  });
+  const timers = () => process.getActiveResourcesInfo().filter((name) => name === "Timeout").length;
+  const before = timers();
+  async function use(number) {
+    const db = new Dunlin(url);
+    const { signal } = new AbortController();
+    await Promise.all([db.set(`dropped/${number}`, 1, { signal }), db.update(`dropped/${number}`, async () => 2), db.get("a"), db.get("b")]);
+    await db.lock(`strong/dropped/${number}`, () => Promise.all([db.watch("dropped/"), db.getStream("endless")]));
+    return new WeakRef(db);
+  }
+  const clients = await Promise.all(numbers(3).map(use));
+  while (open > 0 || timers() > before || clients.some((client) => client.deref())) {
+    await sleep(20, undefined, { signal: context.signal });
+    collectGarbage();
+  }
 });

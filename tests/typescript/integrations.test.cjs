@@ -113,7 +113,8 @@ for (const prefix of ["sessions/", "strong/sessions/"]) {
     test(`a session of ${size} bytes under ${prefix} is plain JSON, and a late touch keeps its lifetime`, async () => {
       const store = sessionStore(session, db, { prefix: `${prefix}${size}/` });
       const [load, set, touch] = ["load", "set", "touch"].map((name) => promisify(store[name].bind(store)));
-      const minutesLeft = async () => Math.round(((await db.get(`${prefix}${size}/id`)).expiresAt - Date.now()) / 600_000) * 10;
+      // A key outlives its session by an hour.
+      const minutesLeft = async () => Math.round(((await db.get(`${prefix}${size}/id`)).expiresAt - Date.now()) / 600_000) * 10 - 60;
       const data = { bytes: Buffer.from("a"), nan: NaN, big: 2.5e18, text: "x".repeat(size) };
       await set("id", { ...data, cookie: { originalMaxAge: 3_600_000, expires: new Date(Date.now() + 600_000) } });
       const [slow, remembering] = [await load("id"), await load("id")];

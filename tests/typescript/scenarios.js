@@ -83,6 +83,16 @@ const SCENARIOS = {
     await fails(() => db.lock("eventual", () => {}), "not_strong");
   },
 
+  async callsOnOneKeyKeepTheirOrder({ db }) {
+    for (const key of ["ordered", "strong/ordered"]) {
+      const change = async (count) => count + (await db.get(key)).value + (await db.get(key)).value;
+      const calls = [db.set(key, 1), db.update(key, change), db.get(key), db.delete(key), db.get(key)];
+      const [, , changed, , deleted] = await Promise.all(calls);
+      equal([changed.value, deleted], [3, null]);
+    }
+    await fails(() => db.lock("strong/again", () => db.lock("strong/again", () => {})), "lock_held");
+  },
+
   async valuesStayExact({ db }) {
     const big = 2n ** 64n + 1n;
     const odd = JSON.parse('{"__proto__": {"a": 1}, "text": "\\" 12345678901234567890"}');
@@ -430,6 +440,29 @@ const SCENARIOS = {
       (init.headers.has("idempotency-key") ? respond({ code: "too_few_replicas" }, 503) : realFetch)(url, init);
     inject(/batch/, noMajority, noMajority);
     equal(await db.batch([{ op: "increment", key: "counters/resent" }]), [3n]);
+  },
+
+  async resendOfAPlainWriteDoesNotUndoALaterOne({ db, urls }) {
+    if (!IS_BROWSER) return;
+    const resend = async (url, init) => {
+      await (await realFetch(url, init)).arrayBuffer();
+      await realFetch(`${urls[0]}/kv/order`, { method: "PUT", body: "paid" });
+      return realFetch(url, init);
+    };
+    for (const write of [() => db.set("order", "placed"), () => db.delete("order")]) {
+      for (const others of [0, 2]) {
+        inject(/PUT|DELETE|batch/, resend);
+        await Promise.all([write(), ...Array.from({ length: others }, (_, number) => db.set(`order/${number}`, 1))]);
+        equal((await db.get("order")).value, "paid");
+      }
+    }
+    const noMajority = (url, init) =>
+      (init.headers.has("idempotency-key") ? respond({ code: "too_few_replicas" }, 503) : realFetch)(url, init);
+    inject(/PUT|batch/, ...Array(5).fill(noMajority));
+    await Promise.all([db.set("order", "alone"), db.set("order/1", 2)]);
+    equal((await db.get("order")).value, "alone");
+    await Promise.all([db.delete("counters/resent"), db.delete("order")]);
+    equal([await db.getCounter("counters/resent"), await db.get("order")], [0n, null]);
   },
 
   async writeIsNotRepeatedAfterItsIdempotencyKeyMayHaveExpired({ db }) {

@@ -43,7 +43,7 @@ def test_adapter_passes_the_keyv_test_suite(project: Path, url: str, monkeypatch
     print(run(project, "npx", "vitest", "run", "keyv.test.js"))
 
 
-@pytest.mark.parametrize("file", ["adapters.test.cjs", "connections.test.cjs"])
+@pytest.mark.parametrize("file", ["adapters.test.cjs", "connections.test.cjs", "order.test.cjs"])
 def test_node_program_survives_failures(project: Path, url: str, file: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DUNLIN_URL", url)
     print(run(project, "node", file))

@@ -1,10 +1,11 @@
-import { BATCH_CONCURRENCY, type Result } from "./combiner.js";
+import { batchRequest, type Result } from "./combiner.js";
 import { DunlinError, errorOf, OutcomeUnknownError, type Problem, type Schemas } from "./errors.js";
 import type { Reply } from "./http.js";
 import { stringify } from "./json.js";
+import type { InOrder } from "./key-order.js";
 import type { BatchOptions } from "./options.js";
-import { fieldsOf, resultOf, type Operation, type OperationResult } from "./transaction.js";
-import { isOutcomeUnknown, readJson, type Transport } from "./transport.js";
+import { fieldsOf, resultOf, usesOf, type Operation } from "./transaction.js";
+import { isOutcomeUnknown, readJson, type Request, type Transport } from "./transport.js";
 import { bytesOf, pathOf } from "./values.js";
 
 /** The server's maximum for one request. */
@@ -16,6 +17,10 @@ const MAX_RESPONSE_BYTES = 16 << 20;
 const BELOW_MAJORITY = ["1", "one", "local_quorum"];
 const IF_PRESENT = { if_match: "*" };
 
+type PartOptions = Partial<Request<never>>;
+/** Tells which problems are results. */
+type Accepts = (problem: Problem) => boolean;
+
 interface Item {
   operation: Operation;
   json: string;
@@ -23,48 +28,33 @@ interface Item {
   result?: Result;
 }
 
-export async function batch(
-  transport: Transport,
-  operations: Operation[],
-  { r, w, signal }: BatchOptions,
-): Promise<OperationResult[]> {
+export function batch(transport: Transport, inOrder: InOrder, operations: Operation[], options: BatchOptions) {
   // All operations are encoded first, so that a wrong type is reported before anything is written.
   const items = operations.map((operation) => itemOf(operation, fieldsOf(operation)));
+  return inOrder(usesOf(operations), sendAll.bind(null, transport, items, { ...options }), options.signal);
+}
+
+async function sendAll(transport: Transport, items: Item[], { r, w, signal }: BatchOptions) {
   let maxReads = MAX_OPERATIONS;
-  let hasWritten = false;
   const unread = new Set<string>();
   for (const stage of stages(items)) {
     const lost = stage.find(({ operation: { op, key } }) => (op === "set" || op === "delete") && unread.has(key));
     if (lost) {
       const message = `the batch would destroy ${lost.operation.key} unread, because it is above 1 MiB: use get()`;
       const error = new DunlinError("values_skipped", message);
-      throw hasWritten ? partlyApplied(error) : error;
+      throw items.some(isWritten) ? partlyApplied(error) : error;
     }
     const pending = stage.reverse();
     while (pending.length > 0) {
       const part = take(pending, maxReads);
       const sent = part.map(({ operation }) => operation);
-      const writes = sent.some(({ op }) => op !== "get");
-      const { results, size } = await transport
-        .send({
-          method: "POST",
-          path: "/batch",
-          query: { r: r?.toString(), w: w?.toString() },
-          body: `{"ops":[${part.map(({ json }) => json).join()}]}`,
-          effect: writes ? "write" : "none",
-          // The key would make the batch need a majority.
-          accumulates:
-            !BELOW_MAJORITY.includes(String(w)) && sent.some(({ op }) => op === "increment" || op === "patch"),
-          rounds: Math.ceil(part.length / BATCH_CONCURRENCY),
-          signal,
-          read: (reply) => ({ results: readResults(reply, sent), size: reply.bytes.length }),
-        })
-        .catch((error) => Promise.reject(hasWritten ? partlyApplied(error) : error));
-      hasWritten ||= writes;
-      for (const [index, item] of part.entries()) {
-        item.result = results[index];
-        if (item.operation.op === "get" && item.result.truncated) unread.add(item.operation.key);
-      }
+      // The key would make the batch need a majority.
+      const mayHaveKey = !BELOW_MAJORITY.includes(String(w));
+      const accumulates = mayHaveKey && sent.some(({ op }) => op === "increment" || op === "patch");
+      const query = { r: r?.toString(), w: w?.toString() };
+      const size = await sendPart(transport, items, part, { query, accumulates, signal });
+      for (const { operation, result } of part)
+        if (operation.op === "get" && result!.truncated) unread.add(operation.key);
       const omitted = part.filter(({ operation, result }) => isOmitted(operation, result!));
       const served = sent.filter(({ op }) => op === "get").length - omitted.length;
       if (omitted.length > 0) maxReads = Math.max(served, 1);
@@ -84,42 +74,39 @@ export async function writeAll(transport: Transport, operations: Operation[]): P
     itemOf(operation, { ...fieldsOf(operation), ...(operation.op === "delete" && IF_PRESENT) }),
   );
   const pending = [...items].reverse();
-  const send = async (part: Item[], idempotency?: "automatic"): Promise<void> => {
-    const sent = part.map(({ operation }) => operation);
-    const isExpected = (problem: Problem): boolean => problem.code === "precondition_failed" || refusesKey(problem);
-    const results = await transport
-      .send({
-        method: "POST",
-        path: "/batch",
-        body: `{"ops":[${part.map(({ json }) => json).join()}]}`,
-        effect: "write",
-        idempotency,
-        rounds: Math.ceil(part.length / BATCH_CONCURRENCY),
-        read: (reply) => readResults(reply, sent, isExpected),
-      })
-      .catch((error) => Promise.reject(items.some(isWritten) ? partlyApplied(error) : error));
-    for (const [index, item] of part.entries()) item.result = results[index];
-  };
+  const isExpected = (problem: Problem): boolean => problem.code === "precondition_failed" || refusesKey(problem);
   while (pending.length > 0) {
     const part = take(pending, 0);
     let isPlain = true;
     for (const { operation } of part) {
       isPlain &&= operation.op === "set" && !(await transport.isStrong(pathOf(operation.key)));
     }
-    await send(part, isPlain ? undefined : "automatic");
+    await sendPart(transport, items, part, { idempotency: isPlain ? undefined : "automatic" }, isExpected);
     // The quota for idempotency records can run out within a batch.
     const refused = part.filter(({ result }) => refusesKey(result?.problem));
-    if (refused.length > 0) await send(refused);
+    if (refused.length > 0) await sendPart(transport, items, refused, {}, isExpected);
   }
   return items.map(isWritten);
+}
+
+/** Stores the results of some of the `items`, and returns the size of the response. */
+async function sendPart(transport: Transport, items: Item[], part: Item[], options: PartOptions, accepts?: Accepts) {
+  const sent = part.map(({ operation }) => operation);
+  const effect = sent.some(({ op }) => op !== "get") ? "write" : "none";
+  const read = (reply: Reply): number => {
+    for (const [index, result] of readResults(reply, sent, accepts).entries()) part[index].result = result;
+    return reply.bytes.length;
+  };
+  const request = transport.send({ ...batchRequest(part.map(({ json }) => json)), ...options, effect, read });
+  return request.catch((error) => Promise.reject(items.some(isWritten) ? partlyApplied(error) : error));
 }
 
 function refusesKey(problem?: Problem): boolean {
   return problem?.parameter === "Idempotency-Key";
 }
 
-function isWritten({ result }: Item): boolean {
-  return result !== undefined && !result.problem;
+function isWritten({ operation, result }: Item): boolean {
+  return operation.op !== "get" && result !== undefined && !result.problem;
 }
 
 function itemOf(operation: Operation, fields: object): Item {
@@ -164,7 +151,7 @@ function isOmitted({ op }: Operation, { problem }: Result): boolean {
  * Throws the first failure. The transport may then repeat the batch, unless one of its writes may have been applied.
  * A read that did not fit into the response is a failure only if no other operation has a result.
  */
-export function readResults(reply: Reply, operations: Operation[], accepts?: (problem: Problem) => boolean): Result[] {
+export function readResults(reply: Reply, operations: Operation[], accepts?: Accepts): Result[] {
   const { results } = readJson<Pick<Schemas["TxnResults"], "results">>(reply);
   const hasProgress = results.some((result, index) => !isOmitted(operations[index], result));
   let failure;

@@ -4,7 +4,7 @@
 const MAY_BE_UNDEFINED = [
   ...["token", "timeout", "retryFor", "signal", "ttl", "contentType", "metadata", "headers", "merge", "r", "w"],
   ...["reverse", "limit", "onSkipped", "initial", "after", "then", "else", "by", "wait"],
-  ...["cursor", "since", "follow", "pageSize"],
+  ...["cursor", "since", "follow", "pageSize", "dispatcher"],
 ];
 /** The fields in which `null` has a meaning: an absent key for `ifMatch`, and otherwise the JSON value. */
 const MAY_BE_NULL = ["ifMatch", "value", "eq", "ne", "contains"];

@@ -1,11 +1,13 @@
+import { MAY_RESEND, OPTIONS } from "#exchange";
 import { batch, writeAll } from "./batch.js";
 import { changePages, changes, type Change, type ChangePage, type ChangesOptions } from "./changes.js";
 import { checkFields, checkPatch, checkPrefix } from "./checks.js";
-import { download, MAX_LARGE_READS, wholeBody } from "./download.js";
-import { DunlinError, PreconditionFailedError, SiblingsError, UnavailableError } from "./errors.js";
+import { download, ofOneVersion, wholeBody } from "./download.js";
+import { DunlinError, PreconditionFailedError, SiblingsError } from "./errors.js";
 import type { Schemas } from "./errors.js";
 import { textOf, type Reply } from "./http.js";
 import { parse, parseExact, stringify } from "./json.js";
+import { KeyOrder, type CallBack, type InOrder } from "./key-order.js";
 import { count, deletePrefix, items } from "./listing.js";
 import { Locks, type Lock, type LockOptions } from "./lock.js";
 import { deleteNamespace, namespaces, setNamespace } from "./namespaces.js";
@@ -14,13 +16,8 @@ import { Nodes } from "./nodes.js";
 import { ABSENT, headersOf, type Abortable, type Attributes, type Conditions, type Expiry } from "./options.js";
 import type { BatchOptions, ListOptions, QueryOptions, Repeatable, UpdateOptions, WatchOptions } from "./options.js";
 import { combinable, putRequest, readRequest, writeRequest } from "./requests.js";
-import {
-  transact,
-  type Operation,
-  type OperationResult,
-  type Transaction,
-  type TransactionResult,
-} from "./transaction.js";
+import { transact, type Operation, type OperationResult } from "./transaction.js";
+import type { Transaction, TransactionResult } from "./transaction.js";
 import { readJson, Transport, type ClientOptions, type Request } from "./transport.js";
 import { upload } from "./upload.js";
 import { checkReplacement, entryOf, inherited, isEncoded, keyOf, pathOf, ttlOf } from "./values.js";
@@ -39,21 +36,29 @@ const REPEATABLE = ["idempotencyKey", "signal"];
 const SET = [...ATTRIBUTES, ...CONDITIONS, ...REPEATABLE];
 const LISTING = ["prefix", "start", "end", "reverse", "limit", "signal"];
 
-/** A client for one cluster. Only its watches need closing. */
+type SetOptions = Attributes & Conditions & Repeatable;
+type Siblings<T> = { context: string; siblings: Version<T>[] };
+
+/** A client for one cluster. Its calls on a key take effect in the order of their start. Only its watches need closing. */
 export class Dunlin {
   #transport: Transport;
   readonly #locks = new Locks();
+  /** @internal */
+  inOrder: InOrder = new KeyOrder((since, failures) => this.#transport.outageSince(since, failures)).run;
 
   /** Takes the URLs of one or more nodes. The client uses the first one until it fails. */
   constructor(urls: string | string[], options: ClientOptions = {}) {
-    checkFields(options, ["token", "clusterId", "timeout", "retryFor"]);
-    this.#transport = new Transport(new Nodes([urls].flat(), options.clusterId), options);
+    checkFields(options, ["token", "clusterId", "timeout", "retryFor", ...OPTIONS]);
+    this.#transport = new Transport(new Nodes([urls].flat(), options.clusterId, options.dispatcher), options);
   }
 
-  /** @internal */
-  tryingEachNodeOnce(): Dunlin {
-    const other = new Dunlin(this.#transport.nodes.urls);
-    other.#transport = this.#transport.tryingEachNodeOnce();
+  /** @internal Returns the client for the steps of an adapter's call, which takes one turn with `inOrder`. */
+  unordered({ triesEachNodeOnce = false } = {}): Dunlin {
+    const { nodes, options } = this.#transport;
+    const other = new Dunlin(nodes.urls);
+    const once = { ...options, retryFor: 0, triesEachNode: true };
+    other.#transport = triesEachNodeOnce ? new Transport(nodes, once) : this.#transport;
+    other.inOrder = (_, call) => call(async (callback) => callback());
     return other;
   }
 
@@ -69,50 +74,33 @@ export class Dunlin {
 
   /** Returns the key's entry, or `null`. Throws `SiblingsError` if the key has conflicting values. */
   async get<T = unknown>(key: string, options: Abortable = {}): Promise<Entry<T> | null> {
+    return this.#read(key, options, (signal) => this.#get<T>(key, parse, signal));
+  }
+
+  #read<T>(key: string, options: Abortable, read: (signal?: AbortSignal) => Promise<T>): Promise<T> {
     checkFields(options, ["signal"]);
-    return this.#get<T>(key, parse, options.signal);
+    const { signal } = options;
+    return this.inOrder([[key, "read"]], () => ofOneVersion(() => read(signal)), signal);
   }
 
   async #get<T>(key: string, parseJson: typeof parse, signal?: AbortSignal): Promise<Entry<T> | null> {
     const path = pathOf(key);
-    for (let reads = 0; reads < MAX_LARGE_READS; reads++) {
-      const result = await this.#transport.send(readRequest(key, signal));
-      if (result.status === 404) return null;
-      this.#transport.nodes.strongKeys.observe(path, result.revision !== undefined);
-      if (!result.truncated || isEncoded(result)) return entryOf(result, parseJson);
-      try {
-        const headers = headersOf({ ifMatch: result.context });
-        const read = (reply: Reply) => wholeBody(reply, result.size);
-        const bytes = await this.#transport.send({ method: "GET", path, headers, effect: "none", signal, read });
-        return entryOf(result, parseJson, bytes);
-      } catch (error) {
-        if (!(error instanceof PreconditionFailedError || isNotFound(error))) throw error;
-      }
-    }
-    throw new UnavailableError("overloaded", "the large value changes faster than it can be read: use getStream()");
+    const result = await this.#transport.send(readRequest(key, signal));
+    if (result.status === 404) return null;
+    this.#transport.nodes.strongKeys.observe(path, result.revision !== undefined);
+    if (!result.truncated || isEncoded(result)) return entryOf(result, parseJson);
+    const headers = headersOf({ ifMatch: result.context });
+    const read = (reply: Reply) => wholeBody(reply, result.size);
+    const bytes = await this.#transport.send({ method: "GET", path, headers, effect: "none", signal, read });
+    return entryOf(result, parseJson, bytes);
   }
 
   /** Returns all values of the key, newest first. A write with their context as `ifMatch` replaces them. */
-  async siblings<T = unknown>(
-    key: string,
-    options: Abortable = {},
-  ): Promise<{ context: string; siblings: Version<T>[] }> {
-    checkFields(options, ["signal"]);
-    return this.#siblings<T>(key, parse, options.signal);
+  async siblings<T = unknown>(key: string, options: Abortable = {}): Promise<Siblings<T>> {
+    return this.#read(key, options, (signal) => this.#siblings<T>(key, parse, signal));
   }
 
   async #siblings<T>(key: string, parseJson: typeof parse, signal?: AbortSignal) {
-    for (let reads = 0; reads < MAX_LARGE_READS; reads++) {
-      try {
-        return await this.#siblingsOnce<T>(key, parseJson, signal);
-      } catch (error) {
-        if (!(error instanceof PreconditionFailedError || isNotFound(error))) throw error;
-      }
-    }
-    throw new UnavailableError("overloaded", "the large siblings change faster than they can be read");
-  }
-
-  async #siblingsOnce<T>(key: string, parseJson: typeof parse, signal?: AbortSignal) {
     const request = { method: "GET", path: pathOf(key), effect: "none", signal } as const;
     const envelope = await this.#transport.send({
       ...request,
@@ -146,22 +134,21 @@ export class Dunlin {
   }
 
   /** Stores a string as text, a `Uint8Array` as bytes, and any other value as JSON. */
-  async set(key: string, value: unknown, options: Attributes & Conditions & Repeatable = {}): Promise<Written> {
+  async set(key: string, value: unknown, options: SetOptions = {}): Promise<Written> {
     checkFields(options, SET);
-    return this.#put(key, value, options);
+    // The caller may change the value while the call waits for its turn.
+    const put = this.#put.bind(this, key, putRequest(key, value, options), { ...options });
+    return this.inOrder([[key, "write"]], put, options.signal);
   }
 
-  async #put(key: string, value: unknown, options: Attributes & Conditions & Repeatable): Promise<Written> {
-    const request = putRequest(key, value, options);
+  async #put(key: string, request: Request<Written>, options: SetOptions): Promise<Written> {
     const body = request.body!;
     // UTF-8 has at most three bytes for each code unit.
     if (3 * body.length > MAX_IDEMPOTENT_BYTES && options.idempotencyKey === undefined) {
       const bytes = (request.body = bytesOf(body));
-      const isLarge = bytes.length > MAX_IDEMPOTENT_BYTES;
-      if (
-        isLarge &&
-        (options.ifMatch !== undefined || (await this.#transport.isStrong(request.path, options.signal)))
-      ) {
+      const appliesOnce = async (): Promise<boolean> =>
+        MAY_RESEND || options.ifMatch !== undefined || this.#transport.isStrong(request.path, options.signal);
+      if (bytes.length > MAX_IDEMPOTENT_BYTES && (await appliesOnce())) {
         // The value is too large for an idempotency key, but an upload applies once too.
         const source = new Blob([bytes as BlobPart]).stream();
         return upload(this.#transport, key, source, { ...options, contentType: request.headers?.["content-type"] });
@@ -188,7 +175,11 @@ export class Dunlin {
   /** Deletes the key. An absent key is not an error. */
   async delete(key: string, options: Conditions & Repeatable = {}): Promise<Written> {
     checkFields(options, [...CONDITIONS, ...REPEATABLE]);
-    return this.#transport.send(combinable(key, writeRequest("DELETE", key, options), this.#transport));
+    return this.#write(key, combinable(key, writeRequest("DELETE", key, options), this.#transport));
+  }
+
+  #write<T>(key: string, request: Request<T>): Promise<T> {
+    return this.inOrder([[key, "write"]], () => this.#transport.send(request), request.signal);
   }
 
   /** Deletes all keys with a prefix, and returns their number. It is not atomic, and a second call deletes the rest. */
@@ -200,6 +191,7 @@ export class Dunlin {
 
   /**
    * Replaces the value with the result of `change`, which runs again if another write comes first.
+   * Later calls on the key wait for it, except those that `change` makes.
    * The key keeps its metadata, its stored headers and, without `ttl`, its expiry.
    * Throws `unreadable` if it would round a stored number, and `TypeError` if text becomes an object or bytes change type.
    */
@@ -209,18 +201,23 @@ export class Dunlin {
     options: UpdateOptions<T> = {},
   ): Promise<Written & { value: T }> {
     checkFields(options, ["merge", "ttl", "signal"]);
+    const copy = { ...options };
+    return this.inOrder([[key, "callback"]], (callBack) => this.#update(key, change, copy, callBack), copy.signal);
+  }
+
+  async #update<T>(key: string, change: (value?: T) => T | Promise<T>, options: UpdateOptions<T>, callBack: CallBack) {
     const { signal, ttl = "keep" } = options;
     const lastStart = performance.now() + CONFLICT_RETRY_FACTOR * this.#transport.retryFor;
     let backoff = 0;
     while (true) {
-      const { old, versions } = await this.#getMerged(key, options);
-      const value = await change(old?.value);
+      const { old, versions } = await this.#getMerged(key, options, callBack);
+      const value = await callBack(() => change(old?.value));
       for (const version of versions) checkReplacement(version, value);
       const attributes = old ? inherited(old, value) : {};
       const write = { ...attributes, ifMatch: old ? old.context : null, ttl, signal };
       const started = performance.now();
       try {
-        return Object.assign(await this.#put(key, value, write), { value });
+        return Object.assign(await this.#put(key, putRequest(key, value, write), write), { value });
       } catch (error) {
         if (!(error instanceof PreconditionFailedError) || performance.now() >= lastStart) throw error;
       }
@@ -230,18 +227,15 @@ export class Dunlin {
   }
 
   /** Returns the current entry, and the stored versions from which its value comes. */
-  async #getMerged<T>(
-    key: string,
-    options: UpdateOptions<T>,
-  ): Promise<{ old: Entry<T> | null; versions: Version<T>[] }> {
+  async #getMerged<T>(key: string, { merge, signal }: UpdateOptions<T>, callBack: CallBack) {
     try {
-      const old = await this.#get<T>(key, parseExact, options.signal);
+      const old = await ofOneVersion(() => this.#get<T>(key, parseExact, signal));
       return { old, versions: old ? [old] : [] };
     } catch (error) {
-      if (!(error instanceof SiblingsError) || !options.merge) throw error;
-      const { context, siblings } = await this.#siblings<T>(key, parseExact, options.signal);
+      if (!(error instanceof SiblingsError) || !merge) throw error;
+      const { context, siblings } = await ofOneVersion(() => this.#siblings<T>(key, parseExact, signal));
       if (siblings.length === 0) return { old: null, versions: [] };
-      const value = await options.merge(siblings.map(({ value }) => value));
+      const value = await callBack(() => merge(siblings.map(({ value }) => value)));
       return { old: { ...siblings[0], key, context, value }, versions: siblings };
     }
   }
@@ -256,7 +250,7 @@ export class Dunlin {
     checkFields(options, ["ifMatch", "ttl", ...REPEATABLE]);
     const request = writeRequest("PATCH", key, options);
     const type = Array.isArray(patch) ? "application/json-patch+json" : "application/merge-patch+json";
-    return this.#transport.send({
+    return this.#write(key, {
       ...request,
       headers: { ...request.headers, "content-type": type },
       body: stringify(patch),
@@ -301,16 +295,17 @@ export class Dunlin {
   /** Runs a strictly serializable transaction on up to 128 strong keys. */
   async transact(transaction: Transaction, options: Repeatable = {}): Promise<TransactionResult> {
     checkFields(options, REPEATABLE);
-    return transact(this.#transport, transaction, options);
+    return transact(this.#transport, this.inOrder, transaction, options);
   }
 
   /**
    * Runs `work` while it holds and renews a lock on a strong key, and returns its result. Waiters are served in order.
-   * Throws `lock_held` when `wait` ends, and `lock_lost` after `work` if another client may have held the lock too.
+   * Throws `lock_held` when `wait` ends, or at once within the `work` of the same lock.
+   * Throws `lock_lost` after `work` if another client may have held the lock too.
    */
   async lock<T>(key: string, work: (lock: Lock) => T | Promise<T>, options: LockOptions = {}): Promise<T> {
     checkFields(options, ["ttl", "wait", "signal"]);
-    return this.#locks.hold(this.#transport, key, work, options);
+    return this.#locks.hold(this.#transport, this.inOrder, key, work, options);
   }
 
   /**
@@ -319,7 +314,7 @@ export class Dunlin {
    */
   async batch(operations: Operation[], options: BatchOptions = {}): Promise<OperationResult[]> {
     checkFields(options, ["r", "w", "signal"]);
-    return batch(this.#transport, operations, options);
+    return batch(this.#transport, this.inOrder, operations, options);
   }
 
   /** Yields the entries that match, in the byte order of their keys or by `orderBy`. */
@@ -369,13 +364,7 @@ export class Dunlin {
 
   /** Returns the bytes of a value, or `null`. `fetch` decodes a `Content-Encoding`. The stream fails if its node does. */
   async getStream(key: string, options: Abortable = {}): Promise<ReadableStream<Uint8Array> | null> {
-    checkFields(options, ["signal"]);
-    try {
-      return await download(this.#transport, key, options.signal);
-    } catch (error) {
-      if (isNotFound(error)) return null;
-      throw error;
-    }
+    return this.#read(key, options, (signal) => download(this.#transport, key, signal));
   }
 
   /** Stores a value of any size in parts, and continues at another node after a failure. */
@@ -387,7 +376,8 @@ export class Dunlin {
     checkFields(options, [...ATTRIBUTES, ...CONDITIONS, "signal"]);
     // The client stores no key that it cannot read.
     pathOf(key);
-    return upload(this.#transport, key, source, options);
+    const send = upload.bind(null, this.#transport, key, source, { ...options });
+    return this.inOrder([[key, "callback"]], send, options.signal);
   }
 
   /** Returns the settings of each namespace by its prefix. The three methods for namespaces need the role `admin`. */
@@ -409,8 +399,4 @@ export class Dunlin {
   #changeNamespace(request: Request<void>): Promise<void> {
     return this.#transport.send(request).finally(() => this.#transport.nodes.strongKeys.expire());
   }
-}
-
-function isNotFound(error: unknown): boolean {
-  return error instanceof DunlinError && error.code === "not_found" && !error.message.startsWith("no such endpoint");
 }

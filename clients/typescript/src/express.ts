@@ -2,9 +2,8 @@
 
 import { checkFields, checkPrefix } from "./checks.js";
 import type { Dunlin } from "./client.js";
-import { KeyOrder } from "./key-order.js";
 import { Sessions, type Session } from "./sessions.js";
-import { storedKey } from "./stored-key.js";
+import { StoredKeys } from "./stored-key.js";
 import type { Entry } from "./values.js";
 
 const DEFAULT_SESSION_TTL_MS = 24 * 3600 * 1000;
@@ -85,13 +84,14 @@ export interface RateLimitInfo {
 export class RateLimitStore {
   readonly prefix: string;
   readonly #db: Dunlin;
-  readonly #order = new KeyOrder();
+  readonly #keys: StoredKeys;
   #windowMs = DEFAULT_WINDOW_MS;
 
   /** The prefix must be strong, and each limiter needs its own. */
   constructor(db: Dunlin, prefix: string) {
     checkPrefix(prefix);
-    this.#db = db;
+    this.#db = db.unordered();
+    this.#keys = new StoredKeys(db, prefix);
     this.prefix = prefix;
   }
 
@@ -100,16 +100,13 @@ export class RateLimitStore {
   }
 
   get(client: string): Promise<RateLimitInfo | undefined> {
-    return this.#order.read([client], async () => {
-      const entry = await this.#db.get(await storedKey(this.prefix, client));
-      return entry ? infoOf(entry) : undefined;
-    });
+    return this.#keys
+      .one(client, "read", (key) => this.#db.get(key))
+      .then((entry) => (entry ? infoOf(entry) : undefined));
   }
 
-  /** Increments commute, so they wait only for earlier decrements and resets. */
   increment(client: string): Promise<RateLimitInfo> {
-    return this.#order.read([client], async () => {
-      const key = await storedKey(this.prefix, client);
+    return this.#keys.one(client, "increment", async (key) => {
       const { results } = await this.#db.transact({
         then: [
           { op: "increment", key, ttl: this.#windowMs },
@@ -122,21 +119,20 @@ export class RateLimitStore {
 
   /** A failure is only logged, because it ends the process with some versions of express-rate-limit. */
   async decrement(client: string): Promise<void> {
-    const decrement = async (): Promise<void> => {
-      const key = await storedKey(this.prefix, client);
+    const decrement = async (key: string): Promise<void> => {
       // After a reset or the end of the window, there may be no request to take back.
       const hasHits = { key, where: [{ field: "#", gt: 0 }] };
       await this.#db.transact({ if: [hasHits], then: [{ op: "increment", key, by: -1 }] });
     };
-    await this.#order.writeUnordered(client, decrement).catch(log);
+    await this.#keys.one(client, "decrement", decrement).catch(log);
   }
 
   resetKey(client: string): Promise<void> {
-    return logged(this.#order.write([client], async () => this.#db.delete(await storedKey(this.prefix, client))));
+    return logged(this.#keys.one(client, "write", (key) => this.#db.delete(key)));
   }
 
   resetAll(): Promise<void> {
-    return logged(this.#order.write(undefined, () => this.#db.deletePrefix(this.prefix)));
+    return logged(this.#keys.all("clear", () => this.#db.deletePrefix(this.prefix)));
   }
 }
 

@@ -1,10 +1,10 @@
 import { checkFields } from "./checks.js";
 import type { Dunlin } from "./client.js";
 import type { DunlinError } from "./errors.js";
-import { KeyOrder } from "./key-order.js";
+import type { InOrder, Use } from "./key-order.js";
 import { isHashed, storedKey } from "./stored-key.js";
 import type { Operation } from "./transaction.js";
-import { bytesOf, encode, MAX_IDEMPOTENT_BYTES, MAX_TTL_MS, type Entry } from "./values.js";
+import { bytesOf, encode, hasValue, MAX_IDEMPOTENT_BYTES, MAX_TTL_MS, type Entry } from "./values.js";
 
 /** The value of a key that is stored under its hash. */
 type Wrapped<T> = { key: string; value: T };
@@ -24,11 +24,11 @@ export class KeyvDunlin {
   readonly opts = { dialect: "etcd" };
   readonly #db: Dunlin;
   readonly #cache: Dunlin;
+  readonly #inOrder: InOrder;
   readonly #prefix: string;
   /** The namespaces of the Keyv instances before the latest one. */
   readonly #earlier = new Set<string>();
   #latest: { namespace?: string; isAttached?: true } = {};
-  readonly #order = new KeyOrder();
   readonly #errorListeners = new Set<(error: unknown) => void>();
   #hasNewListener = false;
   #isKeyv6 = false;
@@ -36,9 +36,10 @@ export class KeyvDunlin {
   /** The keys are stored under `<prefix><namespace>/`. */
   constructor(db: Dunlin, options: { prefix?: string } = {}) {
     checkFields(options, ["prefix"]);
-    this.#db = db;
+    this.#db = db.unordered();
+    this.#inOrder = db.inOrder;
     // A cache that waits for the cluster to return is slower than no cache.
-    this.#cache = db.tryingEachNodeOnce();
+    this.#cache = db.unordered({ triesEachNodeOnce: true });
     this.#prefix = options.prefix ?? "keyv/";
   }
 
@@ -90,8 +91,12 @@ export class KeyvDunlin {
     return this.#folder(matches.sort((a, b) => b.length - a.length)[0]);
   }
 
+  async #inTurn<T>(keys: string[], use: Use, call: () => Promise<T>): Promise<T> {
+    return this.#inOrder(new Map(keys.map((key) => [this.#folderOf(key) + key, use])), call);
+  }
+
   get<T>(key: string): Promise<T | undefined> {
-    return this.#reported(this.#order.read([key], () => this.#get<T>(key)));
+    return this.#reported(this.#inTurn([key], "read", () => this.#get<T>(key)));
   }
 
   /** Keyv 5 turns a failed read into a miss without an event, so the adapter emits one. */
@@ -113,7 +118,7 @@ export class KeyvDunlin {
 
   /** Keyv 5 expects a miss for each read that fails. */
   getMany<T>(keys: string[]): Promise<(T | undefined)[]> {
-    return this.#order.read(keys, async () => {
+    return this.#inTurn(keys, "read", async () => {
       const reads = this.#readAll<T>(keys);
       const all = this.#reported(Promise.all(reads));
       return this.#isKeyv6 ? all : all.catch(() => Promise.all(reads.map((read) => read.catch(() => undefined))));
@@ -146,7 +151,7 @@ export class KeyvDunlin {
 
   /** `ttl` is in milliseconds. */
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
-    await this.#order.write([key], async () => this.#setAlone(await this.#putOf(key, value, ttl)));
+    await this.#inTurn([key], "write", async () => this.#setAlone(await this.#putOf(key, value, ttl)));
     return true;
   }
 
@@ -165,7 +170,7 @@ export class KeyvDunlin {
   async delete(key: string): Promise<boolean> {
     try {
       const stored = (): Promise<string> => storedKey(this.#folderOf(key), key);
-      await this.#order.write([key], async () => this.#cache.delete(await stored(), { ifMatch: "*" }));
+      await this.#inTurn([key], "write", async () => this.#cache.delete(await stored(), { ifMatch: "*" }));
       return true;
     } catch (error) {
       if ((error as DunlinError).code === "precondition_failed") return false;
@@ -191,7 +196,7 @@ export class KeyvDunlin {
   /** Keyv 5 returns this result to its caller, although its types declare none. */
   async setMany<Result = boolean[]>(entries: { key: string; value: unknown; ttl?: number }[]): Promise<Result> {
     const last = new Map(entries.map((entry) => [entry.key, entry]));
-    await this.#order.write([...last.keys()], () => this.#setAll([...last.values()]));
+    await this.#inTurn([...last.keys()], "write", () => this.#setAll([...last.values()]));
     return entries.map(() => true) as Result;
   }
 
@@ -204,7 +209,7 @@ export class KeyvDunlin {
 
   /** Returns whether each key had a value for Keyv 6, and whether all had one for Keyv 5. */
   async deleteMany<Result = boolean | boolean[]>(keys: string[]): Promise<Result> {
-    const deleted = await this.#order.write(keys, async () => {
+    const deleted = await this.#inTurn(keys, "write", async () => {
       const stored = await Promise.all(keys.map(async (key) => storedKey(this.#folderOf(key), key)));
       return this.#cache.writeAll(stored.map((key) => ({ op: "delete", key })));
     });
@@ -215,7 +220,7 @@ export class KeyvDunlin {
   async clear(): Promise<void> {
     if (this.#isShared) throw new TypeError(SHARED);
     const folder = this.#folder(this.#latest.namespace);
-    await this.#order.write(undefined, () => this.#db.deletePrefix(folder));
+    await this.#inOrder([[folder, "clear"]], () => this.#db.deletePrefix(folder));
   }
 
   /** Yields the keys of the namespace with their values. Each instance of Keyv 5 gets this function when it starts. */
@@ -225,16 +230,10 @@ export class KeyvDunlin {
   }
 
   async *#entries<T>(folder: string): AsyncGenerator<[string, T], void> {
-    await this.#order.read(undefined, async () => {});
+    await this.#inOrder([[folder, "list"]], async () => {});
     for await (const listed of this.#db.list({ prefix: folder })) {
-      let wrapped;
-      try {
-        wrapped = unwrap<T>(folder, listed);
-      } catch {
-        // A listing omits large values.
-        const entry = await this.#db.get(listed.key);
-        wrapped = entry && unwrap<T>(folder, entry);
-      }
+      const entry = hasValue(listed) ? listed : await this.#db.get(listed.key);
+      const wrapped = entry && unwrap<T>(folder, entry);
       if (wrapped) yield [wrapped.key, wrapped.value];
     }
   }

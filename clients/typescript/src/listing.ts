@@ -1,5 +1,5 @@
 import { checkWhere } from "./checks.js";
-import { BATCH_CONCURRENCY } from "./combiner.js";
+import { batchRequest } from "./combiner.js";
 import { errorOf, OutcomeUnknownError, type Schemas } from "./errors.js";
 import type { Reply } from "./http.js";
 import { stringify } from "./json.js";
@@ -54,17 +54,14 @@ export async function deletePrefix(transport: Transport, prefix: string, signal?
       for (let start = 0; start < items.length; start += DELETE_BATCH_KEYS) {
         const keys = items.slice(start, start + DELETE_BATCH_KEYS);
         // Because of the condition, every setting of `blind_writes` allows the deletes.
-        const body = stringify({
-          ops: keys.map(({ key, key_b64 }) => ({ op: "delete", key, key_b64, if_match: "*" })),
-        });
-        const rounds = DELETE_BATCH_KEYS / BATCH_CONCURRENCY;
+        const deletes = keys.map(({ key, key_b64 }) => stringify({ op: "delete", key, key_b64, if_match: "*" }));
         const read = (reply: Reply) => {
           const { results } = readJson<Pick<Schemas["TxnResults"], "results">>(reply);
           found += results.filter(({ problem }) => !problem).length;
           const failed = results.find(({ problem }) => problem && problem.code !== "precondition_failed");
           if (failed?.problem) throw errorOf(failed.problem);
         };
-        await transport.send({ method: "POST", path: "/batch", body, effect: "idempotent", rounds, signal, read });
+        await transport.send({ ...batchRequest(deletes), effect: "idempotent", signal, read });
       }
     }
   } catch (cause) {

@@ -1,7 +1,9 @@
 // Locks. The nodes order the waiters, and the client keeps the time.
 
 import { DunlinError, OutcomeUnknownError, type Schemas } from "./errors.js";
+import type { InOrder } from "./key-order.js";
 import type { Abortable } from "./options.js";
+import { enclosingScopes, runInScope } from "./scope.js";
 import { readJson, type Request, type Transport } from "./transport.js";
 import { ttlOf } from "./values.js";
 import { pause, Semaphore } from "./waiting.js";
@@ -56,6 +58,7 @@ export class Locks {
 
   async hold<T>(
     transport: Transport,
+    inOrder: InOrder,
     key: string,
     work: (lock: Lock) => T | Promise<T>,
     options: LockOptions,
@@ -64,11 +67,17 @@ export class Locks {
     if (typeof key !== "string" || typeof work !== "function") throw new TypeError("lock takes a key and a function");
     if (!Number.isFinite(ttl) || ttl < 1) throw new TypeError("ttl must be a number of at least 1 ms");
     if (wait !== undefined && !(typeof wait === "number" && wait >= 0)) throw new TypeError("wait must be at least 0");
+    const held = enclosingScopes().filter((scope) => scope instanceof Holder && scope.key === key) as Holder[];
+    if (held.length > 0 && transport.nodes.clusterId === undefined) await transport.nodes.discover();
+    if (held.some(({ transport: { nodes } }) => nodes.clusterId === transport.nodes.clusterId)) {
+      throw new DunlinError("lock_held", `the caller already holds the lock ${key}, and would wait for itself`);
+    }
     const holder = new Holder(transport, this.#requests, key, ttl, wait);
     let lease: Lease;
     try {
       // Only a call that has to wait gets a connection outside the client's limit.
-      lease = (await holder.acquire(0, signal)) ?? (await this.#wait(key, holder, signal));
+      const first = await inOrder([[key, "write"]], () => holder.acquire(0, signal), signal);
+      lease = first ?? (await this.#wait(key, holder, signal));
     } catch (error) {
       await holder.release({ retryFor: 0 });
       throw error;
@@ -123,18 +132,19 @@ async function awaitPlace(places: Semaphore, ms: number, signal?: AbortSignal): 
 
 /** The requests of one call of `lock`. All are safe to repeat. */
 class Holder {
-  readonly #transport: Transport;
-  readonly #limit: Semaphore;
-  readonly #identity: { key: string; holder: string };
+  readonly #id = crypto.getRandomValues(new Uint32Array(4)).join("-");
   readonly #ttl: string | undefined;
   readonly #giveUpAt: number;
   readonly #refuseDataAt: number;
   readonly #lost = new AbortController();
 
-  constructor(transport: Transport, limit: Semaphore, key: string, ttl: number, wait?: number) {
-    this.#transport = transport;
-    this.#limit = limit;
-    this.#identity = { key, holder: crypto.getRandomValues(new Uint32Array(4)).join("-") };
+  constructor(
+    readonly transport: Transport,
+    readonly limit: Semaphore,
+    readonly key: string,
+    ttl: number,
+    wait?: number,
+  ) {
     this.#ttl = ttlOf(ttl);
     this.#giveUpAt = performance.now() + (wait ?? Infinity);
     this.#refuseDataAt = performance.now() + (wait ?? ttl);
@@ -166,7 +176,7 @@ class Holder {
     void this.#keep(lease, ended.signal);
     let result: T;
     try {
-      result = await work({ revision: lease.revision, signal: this.#lost.signal });
+      result = await runInScope(this, () => work({ revision: lease.revision, signal: this.#lost.signal }));
     } finally {
       ended.abort();
       // Synchronous work keeps the timers from running.
@@ -180,19 +190,19 @@ class Holder {
   /** Returns whether the holder had the lock, or `undefined` if that is unknown. After a failure, the lock expires. */
   async release(options: { retryFor?: number } = {}): Promise<boolean | undefined> {
     const read = readJson<Schemas["LockReleased"]>;
-    const request = { ...this.#request("release"), limit: this.#limit, read, ...options };
+    const request = { ...this.#request("release"), limit: this.limit, read, ...options };
     try {
-      return (await this.#transport.send({ ...request, effect: "write" })).released;
+      return (await this.transport.send({ ...request, effect: "write" })).released;
     } catch (error) {
       // The first attempt may have released the lock, so a repeat does not show whether it was lost.
-      if (error instanceof OutcomeUnknownError) await this.#transport.send(request).catch(() => {});
+      if (error instanceof OutcomeUnknownError) await this.transport.send(request).catch(() => {});
       return undefined;
     }
   }
 
   /** An attempt does not wait for earlier ones, because their nodes may hang. */
   async #keep(lease: Lease, ended: AbortSignal): Promise<void> {
-    const { urls, current } = this.#transport.nodes;
+    const { urls, current } = this.transport.nodes;
     let turn = urls.indexOf(current);
     while (!ended.aborted && !this.#lost.signal.aborted) {
       const now = performance.now();
@@ -208,7 +218,7 @@ class Holder {
 
   async #renew(lease: Lease, url: string, ended: AbortSignal): Promise<void> {
     try {
-      const renewed = await this.#lease("renew", { ttl: this.#ttl }, { url, retryFor: 0, limit: this.#limit });
+      const renewed = await this.#lease("renew", { ttl: this.#ttl }, { url, retryFor: 0, limit: this.limit });
       if (renewed.revision !== lease.revision) this.#lose();
       else if (renewed.deadline > lease.deadline) Object.assign(lease, renewed);
     } catch (error) {
@@ -224,7 +234,7 @@ class Holder {
   async #lease(action: string, fields: object, options: Partial<Request<never>>): Promise<Lease> {
     const sentAt = performance.now();
     const read = readJson<Schemas["LockLease"]>;
-    const granted = await this.#transport.send({ ...this.#request(action, fields), ...options, read });
+    const granted = await this.transport.send({ ...this.#request(action, fields), ...options, read });
     const interval = Number(granted.renew_after_ms);
     const start = sentAt + Number(granted.waited_ms);
     const deadline = start + Number(granted.ttl_ms) - interval;
@@ -232,7 +242,7 @@ class Holder {
   }
 
   #request(action: string, fields: object = {}): Omit<Request<never>, "read"> {
-    const body = JSON.stringify({ ...this.#identity, ...fields });
+    const body = JSON.stringify({ key: this.key, holder: this.#id, ...fields });
     return { method: "POST", path: `/locks/${action}`, body, effect: "none" };
   }
 }

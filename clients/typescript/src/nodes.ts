@@ -2,7 +2,7 @@
 
 import { exchange } from "#exchange";
 import { UnavailableError, WrongClusterError } from "./errors.js";
-import { isOk, TIMED_OUT, type Message } from "./http.js";
+import { isOk, TIMED_OUT, type Dispatcher, type Message } from "./http.js";
 import { StrongKeys } from "./strong-keys.js";
 import { Semaphore } from "./waiting.js";
 
@@ -19,15 +19,21 @@ export class Nodes {
   readonly requests = new Semaphore(MAX_REQUESTS);
   readonly strongKeys = new StrongKeys();
   clusterId?: string;
-  /** When any node has last responded. */
-  respondedAt = -Infinity;
+  /** When a call has last had a definite result. */
+  #servedAt = -Infinity;
+  /** The nodes at which a call has failed since then. */
+  readonly #failing = new Map<string, UnavailableError>();
   readonly #respondedAt = new Map<string, number>();
   readonly #probes = new Map<string, Promise<string>>();
   #current = 0;
   #discovery?: Promise<void>;
   #check?: Promise<void>;
 
-  constructor(urls: string[], clusterId?: string) {
+  constructor(
+    urls: string[],
+    clusterId?: string,
+    readonly dispatcher?: Dispatcher,
+  ) {
     this.urls = [...new Set(urls.map(baseOf))];
     if (this.urls.length === 0) throw new TypeError("at least one URL is required");
     this.clusterId = clusterId?.toLowerCase();
@@ -43,8 +49,26 @@ export class Nodes {
   }
 
   responded(url: string): void {
-    this.respondedAt = performance.now();
-    this.#respondedAt.set(url, this.respondedAt);
+    this.#respondedAt.set(url, performance.now());
+  }
+
+  served(): void {
+    this.#servedAt = performance.now();
+    if (this.#failing.size > 0) this.#failing.clear();
+  }
+
+  /** Without a `url`, the call has not even found a node to try. */
+  notServed(url: string | undefined, error: UnavailableError): void {
+    for (const each of url === undefined ? this.urls : [url]) this.#failing.set(each, error);
+  }
+
+  /** Returns an error if every node has failed, and none has served a call for `ms` milliseconds. */
+  outage(ms: number): UnavailableError | undefined {
+    if (this.#failing.size < this.urls.length || performance.now() < this.#servedAt + ms) return;
+    const errors = [...this.#failing.values()];
+    const cause = errors.find(({ problem }) => problem) ?? errors[0];
+    const message = `every node has failed the calls before this one: ${cause.message}`;
+    return new UnavailableError(cause.code, message, undefined, { cause });
   }
 
   failed(url: string): void {
@@ -137,7 +161,7 @@ export class Nodes {
   async #probe(url: string, options: Partial<Message>): Promise<string> {
     try {
       const request = { url, path: "/livez", method: "GET", headers: {}, timeout: PROBE_TIMEOUT_MS };
-      const reply = await exchange({ ...request, ...options });
+      const reply = await exchange({ ...request, ...options, dispatcher: this.dispatcher });
       const id = reply.header("dunlin-cluster");
       if (id === undefined || !isOk(reply) || reply.header("dunlin-context") !== undefined) {
         throw new Error(`the URL is not the root of a node's API (status ${reply.status})`);

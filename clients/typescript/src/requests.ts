@@ -1,10 +1,10 @@
 // The requests for one key, and their forms in a batch that concurrent calls share.
 
 import { readResults } from "./batch.js";
-import { MAX_COMBINED_BYTES, type Result } from "./combiner.js";
+import { batchRequest, MAX_COMBINED_BYTES, type Result } from "./combiner.js";
 import { errorOf } from "./errors.js";
 import { headersOf, type Attributes, type Conditions, type Repeatable } from "./options.js";
-import type { Request, Transport } from "./transport.js";
+import { needsNoKey, type Request, type Transport } from "./transport.js";
 import { base64Of, encode, pathOf, ttlOf, writtenOf, writtenOfResult, type Written } from "./values.js";
 
 const META = "dunlin-meta-";
@@ -16,14 +16,19 @@ type Write = Omit<Request<Written>, "combined">;
 export function readRequest(key: string, signal?: AbortSignal): Request<Result> {
   const operation = `{"op":"get","key":${JSON.stringify(key)}}`;
   return {
-    method: "POST",
-    path: "/batch",
-    body: `{"ops":[${operation}]}`,
+    ...batchRequest([operation]),
     effect: "none",
     signal,
     read: (reply) => readResults(reply, [{ op: "get", key }])[0],
-    combined: { key, operation: () => operation, read: (result) => result },
+    combined: { key, operation: () => operation, read: ownResult },
   };
+}
+
+/** Alone, a read gets its whole error, or the value that did not fit into the batch. */
+function ownResult(result: Result): Result | undefined {
+  if (result.status !== 200 && result.status !== 404) return undefined;
+  // Reads of one key share a result, but each caller may change its entry.
+  return { ...result, metadata: { ...result.metadata }, headers: { ...result.headers } };
 }
 
 export function writeRequest(method: string, key: string, options: Attributes & Conditions & Repeatable): Write {
@@ -69,7 +74,8 @@ export function combinable(key: string, request: Request<Written>, { nodes }: Tr
     else if (body) fields.value_b64 = base64Of(body);
     return JSON.stringify(fields);
   };
-  const read = (result: Result): Written => {
+  const read = (result: Result): Written | undefined => {
+    if (needsNoKey(result.problem)) return undefined;
     if (result.problem) throw errorOf(result.problem);
     nodes.strongKeys.observe(request.path, result.revision !== undefined);
     return writtenOfResult(result);

@@ -1,224 +1,176 @@
-// The sessions of express-session. All writes are conditional, because a plain write of an eventual key is not ordered
-// with a logout.
+// The sessions of express-session. A key outlives its session, so a request that finds it gone knows of a logout.
+// All writes are conditional, because a plain write of an eventual key is not ordered with that logout.
 
 import type { Dunlin } from "./client.js";
 import { DunlinError } from "./errors.js";
-import { KeyOrder } from "./key-order.js";
-import { storedKey } from "./stored-key.js";
-import { MAX_TTL_MS } from "./values.js";
+import { StoredKeys } from "./stored-key.js";
+import { hasValue, MAX_TTL_MS, type Version } from "./values.js";
 
 /** express-session computes `originalMaxAge` from two readings of the clock, so it drifts. */
 const MAX_DRIFT_MS = 100;
-/** How long a marker tells the requests in progress that their session was destroyed, and has not just expired. */
-const MARKER_TTL_MS = 24 * 3600 * 1000;
-/** The folder of these markers within the prefix. Only its own key has the time of the last `clear`. */
-const MARKERS = "~destroyed/";
-const CLEAR_BATCH_KEYS = 128;
+/** How long a key outlives its session, for the requests that are still running. */
+const GRACE_MS = 3600 * 1000;
 /** Ends an update that has nothing to write. */
 const OUTDATED = new Error("the session has ended, or has another lifetime");
 
 type Lifetime = number | null | undefined;
 export type Session = { cookie?: { expires?: Date | string | null; originalMaxAge?: Lifetime } };
 
-/** A session at the time `at`, when a request read or wrote it. */
+/** A session as a request has read or written it. */
 interface Stored {
-  at: number;
   lifetime: Lifetime;
-  expiresAt: number;
+  endsAt: number;
+  keyExpiresAt: number;
 }
 
 export class Sessions {
   readonly #db: Dunlin;
-  readonly #prefix: string;
-  readonly #markers: string;
+  readonly #keys: StoredKeys;
   readonly #ttl: number;
-  readonly #order = new KeyOrder();
-  /** The sessions of requests that have been read or written. */
-  readonly #stored = new WeakMap<Session, Stored>();
-  /** When the keys expire whose values `get` has returned. */
-  readonly #keyExpiries = new WeakMap<object, number>();
+  /** The results of `get`, and the sessions of requests. */
+  readonly #stored = new WeakMap<object, Stored | undefined>();
 
   constructor(db: Dunlin, prefix: string, ttl: number) {
-    this.#db = db;
-    this.#prefix = prefix;
-    this.#markers = prefix + MARKERS;
+    this.#db = db.unordered();
+    this.#keys = new StoredKeys(db, prefix);
     this.#ttl = ttl;
   }
 
   /** Records that a request has created `session` from `data`, a result of `get`. */
   loaded(session: Session, data: object): void {
-    const expiresAt = Math.min(this.#keyExpiries.get(data) ?? 0, cookieExpiry(session));
-    this.#stored.set(session, { at: Date.now(), lifetime: session.cookie?.originalMaxAge, expiresAt });
+    this.#stored.set(session, this.#stored.get(data));
   }
 
   get(id: string): Promise<Session | null> {
-    return this.#order.read([id], async () => this.#read(await storedKey(this.#prefix, id)));
+    return this.#keys.one(id, "read", async (key) => this.#sessionOf(await this.#read(key)));
   }
 
-  async #read(key: string): Promise<Session | null> {
-    const version = await this.#db.get<Session>(key).catch(async (error) => {
+  #read(key: string): Promise<Version<Session> | null> {
+    return this.#db.get<Session>(key).catch(async (error) => {
       if (error.code !== "siblings") throw error;
-      return (await this.#db.siblings<Session>(key)).siblings[0];
+      return (await this.#db.siblings<Session>(key)).siblings[0] ?? null;
     });
-    // A key lives for at least a millisecond, and by the clock of the cluster.
-    if (!version?.value || cookieExpiry(version.value) <= Date.now()) return null;
-    this.#keyExpiries.set(version.value, version.expiresAt?.getTime() ?? Infinity);
-    return version.value;
+  }
+
+  #sessionOf(version: Version<Session> | null): Session | null {
+    // Release 0.5.0 has left a number for each logout.
+    if (typeof version?.value !== "object" || !version.value) return null;
+    const { value, modified, expiresAt } = version;
+    const endsAt = this.#endOf(value, modified.getTime());
+    if (endsAt <= Date.now()) return null;
+    const keyExpiresAt = expiresAt?.getTime() ?? Infinity;
+    this.#stored.set(value, { lifetime: value.cookie?.originalMaxAge, endsAt, keyExpiresAt });
+    return value;
   }
 
   async set(id: string, session: Session): Promise<void> {
     const value = plain(session);
-    await this.#order.write([id], async () => {
-      const key = await storedKey(this.#prefix, id);
-      const write = (ifMatch: "*" | null): Promise<boolean> =>
-        succeeds(this.#db.set(key, value, { ttl: this.#ttlOf(value), ifMatch }), "precondition_failed");
+    await this.#keys.one(id, "write", async (key) => {
+      const ttl = this.#ttlOf(value);
+      const written = {
+        lifetime: value.cookie?.originalMaxAge,
+        endsAt: this.#endOf(value),
+        keyExpiresAt: Date.now() + ttl,
+      };
+      const write = (ifMatch: "*" | null): Promise<boolean> => succeeds(this.#db.set(key, value, { ttl, ifMatch }));
       const stored = this.#stored.get(session);
-      const at = Date.now();
-      if (stored && !(await write("*"))) {
-        if (await this.#isDestroyed(id, stored)) return;
-        if (!(await write(null))) await write("*");
-        // A logout writes its marker first, so either its delete follows this write, or this read finds the marker.
-        if (await this.#isDestroyed(id, stored)) return this.#delete(key);
+      if ((!stored && (await write(null))) || (await write("*"))) {
+        // Other objects belong to no request that a logout could overtake.
+        if ("req" in session) this.#stored.set(session, written);
+      } else if (stored && Date.now() >= stored.keyExpiresAt) {
+        throw new DunlinError("not_found", "the session has ended long before it was saved: regenerate it");
       }
-      if (!stored && !(await write(null))) await write("*");
-      // Other objects belong to no request that a logout could have overtaken.
-      if (!("req" in session)) return;
-      this.#stored.set(session, { at, lifetime: value.cookie?.originalMaxAge, expiresAt: at + this.#ttlOf(value) });
     });
-  }
-
-  /** Returns whether a session whose key is gone has been destroyed or cleared, and has not just expired. */
-  async #isDestroyed(id: string, { at: since, expiresAt }: Stored): Promise<boolean> {
-    // This needs no marker, which a full namespace may have refused.
-    if (Date.now() < expiresAt) return true;
-    if (Date.now() - since >= MARKER_TTL_MS) {
-      throw new DunlinError("not_found", "the session was loaded over a day ago and has ended: regenerate it");
-    }
-    const keys = [await storedKey(this.#markers, id), this.#markers];
-    const [destroyed, cleared] = await Promise.all(keys.map((key) => this.#db.get<number>(key)));
-    return destroyed !== null || (cleared !== null && cleared.value >= since);
   }
 
   /**
    * Changes only the cookie, so that it cannot undo the changes of a concurrent request. If such a request has set
-   * another lifetime and this one has not, it changes nothing.
+   * another lifetime and this one has not, it changes nothing. Nor does it revive a session that has ended.
    */
   async touch(id: string, session: Session): Promise<void> {
     const { cookie = {} } = plain({ cookie: session.cookie });
-    const ttl = this.#ttlOf(session);
-    const read = this.#stored.get(session)?.lifetime;
+    const { lifetime: read, endsAt = 0 } = this.#stored.get(session) ?? {};
     const isRenewal = read !== undefined && Math.abs((read ?? 0) - (cookie.originalMaxAge ?? 0)) <= MAX_DRIFT_MS;
     const value = isRenewal ? { ...cookie, originalMaxAge: read } : cookie;
-    const tests = isRenewal ? [{ op: "test", path: "/cookie/originalMaxAge", value: read }] : [];
+    const options = { ttl: this.#ttlOf(session) };
     const change = (stored?: Session): Session => {
       if (!stored || (isRenewal && stored.cookie?.originalMaxAge !== read)) throw OUTDATED;
       return { ...stored, cookie: value };
     };
-    // Nearly every request touches its session, so the reads of other requests do not wait for that.
-    await this.#order.read([id], async () => {});
-    const key = await storedKey(this.#prefix, id);
-    try {
-      await this.#db.patch(key, [...tests, { op: "add", path: "/cookie", value }], { ttl }).catch((error) => {
-        // A node patches only a single value of up to 1 MiB.
-        if (!["siblings", "value_too_large"].includes(error.code)) throw error;
-        return this.#db.update(key, change, { ttl, merge: ([newest]) => newest });
-      });
-    } catch (error) {
-      if (error !== OUTDATED && !["not_found", "test_failed"].includes((error as DunlinError).code)) throw error;
-    }
+    const update = async (key: string): Promise<unknown> =>
+      this.#sessionOf(await this.#read(key)) &&
+      this.#db.update(key, change, { ...options, merge: ([newest]) => newest });
+    const patch = [
+      { op: "test", path: "/cookie/originalMaxAge", value: read },
+      { op: "add", path: "/cookie", value },
+    ];
+    const touch = (key: string): Promise<unknown> => {
+      if (!isRenewal || endsAt <= Date.now()) return update(key);
+      // A node patches only a single value of up to 1 MiB.
+      const isTooComplex = ({ code }: DunlinError): boolean => code === "siblings" || code === "value_too_large";
+      return this.#db
+        .patch(key, patch, options)
+        .catch((error) => (isTooComplex(error) ? update(key) : Promise.reject(error)));
+    };
+    await this.#keys.one(id, "write", touch).catch((error) => {
+      if (error !== OUTDATED && !["not_found", "test_failed"].includes(error.code)) throw error;
+    });
   }
 
-  destroy(id: string): Promise<void> {
-    return this.#order.write([id], async () => {
-      await this.#mark(await storedKey(this.#markers, id));
-      await this.#delete(await storedKey(this.#prefix, id));
-    });
+  async destroy(id: string): Promise<void> {
+    await this.#keys.one(id, "write", (key) => succeeds(this.#db.delete(key, { ifMatch: "*" })));
   }
 
   /** Returns the number of sessions that it has deleted. */
   clear(): Promise<number> {
-    return this.#order.write(undefined, async () => {
-      if (this.#prefix === "") throw new TypeError("an empty prefix would delete all keys");
-      // A time in the future also covers the sessions that other processes load before this call has deleted them.
-      await this.#mark(this.#markers, Date.now() + MARKER_TTL_MS);
-      let deleted = 0;
-      for await (const keys of this.#keys()) {
-        deleted += (await this.#db.writeAll(keys.map((key) => ({ op: "delete", key })))).filter(Boolean).length;
-      }
-      await this.#mark(this.#markers);
-      return deleted;
+    return this.#keys.all("clear", async () => {
+      // A value that cannot be read must not keep the others alive.
+      const count = await this.#count().catch(() => 0);
+      await this.#db.deletePrefix(this.#keys.folder);
+      return count;
     });
   }
 
   /** Returns the sessions by their ids. An id of about 1,000 bytes or more appears as its hash. */
   all(): Promise<Record<string, Session>> {
-    return this.#order.read(undefined, async () => {
+    return this.#keys.all("list", async () => {
       const all: Record<string, Session> = Object.create(null);
-      for await (const keys of this.#keys()) {
-        for (const [index, session] of (await Promise.all(keys.map((key) => this.#read(key)))).entries()) {
-          if (session) all[keys[index].slice(this.#prefix.length)] = session;
-        }
-      }
+      for await (const [id, session] of this.#entries()) all[id] = session;
       return all;
     });
   }
 
   length(): Promise<number> {
-    return this.#order.read(undefined, async () => {
-      const counts = await Promise.all(this.#ranges().map((range) => this.#db.count(range)));
-      return counts[0] + counts[1];
-    });
+    return this.#keys.all("list", () => this.#count());
   }
 
-  /** Returns the keys before and after the markers. */
-  #ranges(): { prefix: string; start?: string; end?: string }[] {
-    const prefix = this.#prefix;
-    return [
-      { prefix, end: this.#markers },
-      { prefix, start: this.#markers.replace(/\/$/, "0") },
-    ];
+  async #count(): Promise<number> {
+    const entries = this.#entries();
+    let count = 0;
+    while (!(await entries.next()).done) count += 1;
+    return count;
   }
 
-  async *#keys(): AsyncGenerator<string[], void> {
-    const keys: string[] = [];
-    for (const range of this.#ranges()) {
-      for await (const key of this.#db.keys(range)) if (keys.push(key) === CLEAR_BATCH_KEYS) yield keys.splice(0);
-    }
-    yield keys;
-  }
-
-  /** A logout must work in a full namespace. */
-  async #mark(key: string, time: number = Date.now()): Promise<void> {
-    try {
-      await this.#db.update(key, () => time, { ttl: MARKER_TTL_MS, merge: ([newest]) => newest });
-    } catch (error) {
-      if (!["quota_exceeded", "disk_full"].includes((error as DunlinError).code)) throw error;
+  async *#entries(): AsyncGenerator<[string, Session], void> {
+    const prefix = this.#keys.folder;
+    for await (const listed of this.#db.list<Session>({ prefix })) {
+      const session = this.#sessionOf(hasValue(listed) ? listed : await this.#read(listed.key));
+      if (session) yield [listed.key.slice(prefix.length), session];
     }
   }
 
-  async #delete(key: string): Promise<void> {
-    await succeeds(this.#db.delete(key, { ifMatch: "*" }), "precondition_failed");
+  #endOf({ cookie }: Session, savedAt = Date.now()): number {
+    return cookie?.expires ? new Date(cookie.expires).getTime() : savedAt + this.#ttl;
   }
 
-  #ttlOf({ cookie }: Session): number {
-    const ttl = cookie?.expires ? new Date(cookie.expires).getTime() - Date.now() : this.#ttl;
-    return Math.min(Math.max(ttl, 1), MAX_TTL_MS);
+  #ttlOf(session: Session): number {
+    return Math.min(Math.max(this.#endOf(session) - Date.now(), 0) + GRACE_MS, MAX_TTL_MS);
   }
 }
 
-function cookieExpiry({ cookie }: Session): number {
-  return cookie?.expires ? new Date(cookie.expires).getTime() : Infinity;
-}
-
-/** Returns `false` instead of an error with this code. */
-async function succeeds(write: Promise<unknown>, code: string): Promise<boolean> {
-  try {
-    await write;
-    return true;
-  } catch (error) {
-    if ((error as DunlinError).code === code) return false;
-    throw error;
-  }
+/** Returns whether the condition of a write was true. */
+function succeeds(write: Promise<unknown>): Promise<boolean> {
+  return write.then(Boolean, (error) => (error.code === "precondition_failed" ? false : Promise.reject(error)));
 }
 
 /** Converts a session as other stores do. The client itself refuses what JSON changes, such as a Buffer or NaN. */

@@ -1,8 +1,27 @@
 // Maps the names that other libraries choose, such as URLs, to valid keys.
 
+import type { Dunlin } from "./client.js";
+import type { Use } from "./key-order.js";
+
 const MAX_KEY_BYTES = 1024;
 const HASHED = "sha256=";
 const ENCODER = new TextEncoder();
+
+/** Runs each call of an adapter in one turn of the client, however many requests it needs. */
+export class StoredKeys {
+  constructor(
+    readonly db: Dunlin,
+    readonly folder: string,
+  ) {}
+
+  one<T>(name: string, use: Use, call: (key: string) => Promise<T>): Promise<T> {
+    return this.db.inOrder([[this.folder + name, use]], async () => call(await storedKey(this.folder, name)));
+  }
+
+  all<T>(use: "list" | "clear", call: () => Promise<T>): Promise<T> {
+    return this.db.inOrder([[this.folder, use]], call);
+  }
+}
 
 /** Returns `folder` and the name, or its hash if the key would be invalid or could be that of another name. */
 export async function storedKey(folder: string, name: string): Promise<string> {

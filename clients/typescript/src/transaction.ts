@@ -1,8 +1,9 @@
 import { checkFields, checkPatch, checkWhere } from "./checks.js";
 import { errorOf, type Schemas } from "./errors.js";
 import { stringify } from "./json.js";
+import type { InOrder, Use } from "./key-order.js";
 import type { Attributes, Expiry, Repeatable, Where } from "./options.js";
-import { readJson, type Transport } from "./transport.js";
+import { readJson, type Request, type Transport } from "./transport.js";
 import { base64Of, encode, entryOf, exactInteger, ttlOf, writtenOfResult, type Entry, type Written } from "./values.js";
 
 /**
@@ -49,13 +50,14 @@ const OPERATION_FIELDS = new Map([
 
 export async function transact(
   transport: Transport,
+  inOrder: InOrder,
   txn: Transaction,
   options: Repeatable,
 ): Promise<TransactionResult> {
   checkFields(txn, ["if", "then", "else"]);
   const { if: comparisons = [], then = [], else: otherwise = [] } = txn;
   const writes = [...then, ...otherwise].some(({ op }) => op !== "get");
-  const { succeeded, results } = await transport.send({
+  const request: Request<Schemas["TxnResults"]> = {
     method: "POST",
     path: "/txn",
     body: stringify({ if: comparisons.map(comparisonOf), then: then.map(fieldsOf), else: otherwise.map(fieldsOf) }),
@@ -65,9 +67,21 @@ export async function transact(
     idempotencyKey: options.idempotencyKey,
     signal: options.signal,
     read: readJson<Schemas["TxnResults"]>,
-  });
+  };
+  const uses = usesOf([...then, ...otherwise], comparisons);
+  const { succeeded, results } = await inOrder(uses, () => transport.send(request), options.signal);
   const executed = succeeded ? then : otherwise;
   return { succeeded, results: results.map((result, index) => resultOf(executed[index], result)) };
+}
+
+/** Increments commute, unless they depend on a comparison. */
+export function usesOf(operations: Operation[], comparisons: Comparison[] = []): Map<string, Use> {
+  const uses = new Map<string, Use>([...operations, ...comparisons].map(({ key }) => [key, "read"]));
+  for (const { op, key } of operations) {
+    if (op === "get" || uses.get(key) === "write") continue;
+    uses.set(key, op === "increment" && comparisons.length === 0 ? "increment" : "write");
+  }
+  return uses;
 }
 
 function comparisonOf(comparison: Comparison): object {

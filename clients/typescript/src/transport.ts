@@ -1,10 +1,11 @@
 // Failover, retries and the cluster check.
 
-import { exchange, MAY_RESEND, stream } from "#exchange";
-import { Combiner, type Result } from "./combiner.js";
+import { exchange, MAY_RESEND } from "#exchange";
+import { abandonable, afterAbandoned, type Attempt } from "./attempt.js";
+import { batchRequest, Combiner, type Combinable, type Result } from "./combiner.js";
 import { DunlinError, errorOf, OutcomeUnknownError, UnavailableError, WrongClusterError } from "./errors.js";
 import type { Problem } from "./errors.js";
-import { isOk, NotSent, textOf, type Message, type Reply } from "./http.js";
+import { isOk, NotSent, textOf, type Dispatcher, type Message, type Reply } from "./http.js";
 import { parseResponse } from "./json.js";
 import type { Nodes } from "./nodes.js";
 import type { NamespaceList } from "./strong-keys.js";
@@ -50,6 +51,8 @@ export interface ClientOptions {
   timeout?: number;
   /** For how many milliseconds a failed request is retried. The default is 10,000. */
   retryFor?: number;
+  /** A dispatcher of undici, for a proxy or a client certificate. Only in Node.js, where the default is the global one. */
+  dispatcher?: Dispatcher;
 }
 
 export interface Request<T> {
@@ -68,7 +71,7 @@ export interface Request<T> {
   /** Whether the request is a write of the key in `path`, which gets an automatic idempotency key if that is strong. */
   isOfKey?: boolean;
   /** The same request as an operation of a batch, which it may share with concurrent calls. */
-  combined?: { key: string; operation(): string; read(result: Result): T };
+  combined?: Combinable<T>;
   /** Statuses that `read` takes from any server. */
   accepts?: number[];
   /** How many timeouts the node may need in sequence. */
@@ -84,10 +87,14 @@ export interface Request<T> {
   /** Overrides the client's options. With a `timeout` of `null`, the route's default applies. */
   timeout?: number | null;
   retryFor?: number;
+  /** Whether the request fails only after it has tried each node, however short `retryFor` is. */
+  triesEachNode?: boolean;
   signal?: AbortSignal;
   /** Converts a successful response. Its failures count as failures of the attempt. */
   read(reply: Reply): T;
 }
+
+type HeaderMap = Record<string, string>;
 
 export function readJson<T>(reply: Reply): T {
   return parseResponse<T>(textOf(reply));
@@ -97,32 +104,24 @@ export function readJson<T>(reply: Reply): T {
 class NoResponse extends UnavailableError {}
 
 export class Transport {
-  readonly #options: ClientOptions;
-  readonly #maxFailures: number;
-  readonly #combiner: Combiner;
+  readonly #reads: Combiner;
+  readonly #writes: Combiner;
   #namespaces?: Promise<void>;
 
   constructor(
     readonly nodes: Nodes,
-    options: ClientOptions,
-    maxFailures = Infinity,
+    readonly options: ClientOptions & Pick<Request<unknown>, "triesEachNode">,
   ) {
-    this.#options = options;
-    this.#maxFailures = maxFailures;
-    this.#combiner = new Combiner(this.#timeout);
-  }
-
-  /** Returns a transport that gives up when each node has failed once. */
-  tryingEachNodeOnce(): Transport {
-    return new Transport(this.nodes, this.#options, this.nodes.urls.length);
+    this.#reads = new Combiner("reads", nodes, this.#timeout);
+    this.#writes = new Combiner("writes", nodes, this.#timeout);
   }
 
   get retryFor(): number {
-    return this.#options.retryFor ?? DEFAULT_RETRY_FOR_MS;
+    return this.options.retryFor ?? DEFAULT_RETRY_FOR_MS;
   }
 
   get #timeout(): number {
-    return this.#options.timeout ?? DEFAULT_TIMEOUT_MS;
+    return this.options.timeout ?? DEFAULT_TIMEOUT_MS;
   }
 
   /** Returns whether the key with this path is strong. Concurrent calls share the request for the namespaces. */
@@ -136,7 +135,7 @@ export class Transport {
       if (reply.status !== 401) strongKeys.update(isOk(reply) ? readJson<NamespaceList>(reply) : { namespaces: [] });
     };
     const request = { method: "GET", path: "/cluster/namespaces", effect: "none", timeout: null, read } as const;
-    const fetched = (this.#namespaces ??= this.send({ ...request, accepts: WITHHELD }));
+    const fetched = (this.#namespaces ??= this.send({ ...request, accepts: WITHHELD, triesEachNode: true }));
     try {
       await abortable(fetched, signal);
     } finally {
@@ -148,10 +147,11 @@ export class Transport {
 
   /** Tries the nodes in turn. A write is repeated only if it had no effect, or if the node applies it only once. */
   async send<T>(request: Request<T>): Promise<T> {
-    const { signal, effect } = request;
+    const { signal, effect, triesEachNode = this.options.triesEachNode } = request;
     const { nodes } = this;
     const retryFor = request.retryFor ?? this.retryFor;
-    let lastStart = performance.now() + retryFor;
+    const startedAt = performance.now();
+    let lastStart = startedAt + retryFor;
     const isAutomatic = request.idempotencyKey === undefined;
     const needsKey = MAY_RESEND && request.accumulates;
     let key = request.idempotencyKey ?? (request.idempotency === "automatic" ? automaticKey() : undefined);
@@ -168,20 +168,19 @@ export class Transport {
     let failures = 0;
     let wrongClusters = 0;
     while (true) {
-      let url: string | undefined;
+      const attempt: Attempt = { signal };
       let failure: unknown;
       let hasPermit = false;
+      let outage: unknown;
       try {
         signal?.throwIfAborted();
         const headers = headersOf(request);
         if (nodes.clusterId === undefined) await abortable(nodes.discover(), signal);
-        const { token } = this.#options;
+        const { token } = this.options;
         const common = this.#commonHeaders(typeof token === "function" ? await callToken(token, signal) : token);
-        if (limit && !limit.tryAcquire()) lastStart = await this.#awaitPermit(limit, lastStart, retryFor, signal);
+        if (limit && !limit.tryAcquire()) lastStart += await limit.wait(signal);
         hasPermit = true;
-        url = request.url ?? nodes.current;
-        // A browser cannot tell a refused connection from a lost response, and no client can detect a frozen node.
-        if (effect === "write" && key === undefined && nodes.isSilent(url)) await abortable(nodes.probe(url), signal);
+        if (lastStart > startedAt + retryFor && (outage = this.outageSince(startedAt, [], retryFor))) throw outage;
         signal?.throwIfAborted();
         // Unlike `performance.now`, this clock also advances while the machine is suspended.
         if (!doubt) firstSentAt = Date.now();
@@ -190,12 +189,18 @@ export class Transport {
         Object.assign(headers, common);
         // A batch has only one idempotency key, so a write with its own could not be repeated without the others.
         const isCombined = request.combined !== undefined && key === undefined && failures === 0;
-        return await (isCombined ? this.#combine(url, request, headers, common) : this.#attempt(url, request, headers));
+        const start = (): Promise<T> =>
+          isCombined ? this.#combine(attempt, request, headers, common) : this.#sendAlone(attempt, request, headers);
+        const lost = (): Error => failureOf(attempt.url!, signal?.reason);
+        const result = await (effect === "none" ? start() : abandonable(attempt, start, lost));
+        nodes.served();
+        return result;
       } catch (error) {
         failure = error;
       } finally {
-        if (hasPermit) limit?.release();
+        if (hasPermit) afterAbandoned(signal, () => limit?.release());
       }
+      const { url } = attempt;
       const isRepeatable = effect !== "write" || key !== undefined;
       if (failure instanceof DunlinError) {
         const status = failure.problem?.status ?? 0;
@@ -217,13 +222,16 @@ export class Transport {
         if (url !== undefined) nodes.suspect(url);
         throw finalError(signal.reason, doubt);
       }
+      if (outage) throw finalError(failure, doubt);
       failures += 1;
       wrongClusters = failure instanceof WrongClusterError ? wrongClusters + 1 : 0;
       const isTransient = failure instanceof UnavailableError || failure instanceof WrongClusterError;
       if (isTransient && url !== undefined) nodes.failed(url);
-      const isExhausted =
-        performance.now() >= lastStart || wrongClusters >= nodes.urls.length || failures >= this.#maxFailures;
+      if (!isTransient && (failure as DunlinError).problem) nodes.served();
+      const isLate = performance.now() >= lastStart && !(triesEachNode && failures < nodes.urls.length);
+      const isExhausted = isLate || wrongClusters >= nodes.urls.length;
       if (failure instanceof UnavailableError) {
+        nodes.notServed(url, failure);
         if (failure.problem) lastOfNode = failure;
         // The error of a node explains more than a failed connection to another node.
         if (isExhausted && failure.code === "unreachable") failure = lastOfNode ?? failure;
@@ -239,18 +247,14 @@ export class Transport {
     }
   }
 
-  /** Returns the new deadline. The time behind other calls does not count while the cluster serves those. */
-  async #awaitPermit(limit: Semaphore, lastStart: number, retryFor: number, signal?: AbortSignal): Promise<number> {
-    const { nodes } = this;
-    const queuedAt = performance.now();
-    await limit.wait(signal);
-    const now = performance.now();
+  /**
+   * The time behind other calls does not count, unless those show that the call would fail too: the whole cluster is
+   * unavailable, or a node has refused the calls before it on its key, which have ended with `failures`.
+   */
+  outageSince(since: number, failures: unknown[], retryFor = this.retryFor): unknown {
     const patience = Math.max(retryFor, this.#timeout + GRACE_MS);
-    if (now < Math.max(queuedAt, nodes.respondedAt) + patience) {
-      return lastStart + Math.max(0, nodes.respondedAt - queuedAt);
-    }
-    limit.release();
-    throw new UnavailableError("unreachable", "no node has responded to the calls before this one");
+    if (performance.now() < since + patience) return undefined;
+    return failures.find((error) => error instanceof UnavailableError && error.problem) ?? this.nodes.outage(patience);
   }
 
   #commonHeaders(token?: string): Record<string, string> {
@@ -261,46 +265,50 @@ export class Transport {
     return headers;
   }
 
-  async #combine<T>(
-    url: string,
-    request: Request<T>,
-    headers: Record<string, string>,
-    common: Record<string, string>,
-  ): Promise<T> {
-    const { key, operation, read } = request.combined!;
-    try {
-      return await this.#combiner.send(`${url} ${common.authorization}`, {
-        key,
-        operation,
-        read,
-        isRead: request.effect === "none",
-        signal: request.signal,
-        sendAlone: () => this.#attempt(url, request, headers),
-        sendBatch: (operations, signal) => this.#attemptBatch(url, operations, common, signal),
-      });
-    } catch (cause) {
-      throw cause instanceof DunlinError && cause !== request.signal?.reason ? cause : failureOf(url, cause);
-    }
+  #combine<T>(attempt: Attempt, request: Request<T>, headers: HeaderMap, common: HeaderMap): Promise<T> {
+    return (request.effect === "none" ? this.#reads : this.#writes).send({
+      ...request.combined!,
+      attempt,
+      credentials: common.authorization,
+      sendAlone: () => this.#sendAlone(attempt, request, headers),
+      sendBatch: (url, operations, signal) => this.#sendBatch({ url, signal }, operations, request.effect, common),
+    });
   }
 
-  /** Returns `undefined` if the batch has been refused for a reason that its operations may not share. */
-  async #attemptBatch(url: string, operations: string[], headers: Record<string, string>, signal: AbortSignal) {
+  async #sendAlone<T>(attempt: Attempt, request: Request<T>, headers: HeaderMap): Promise<T> {
+    const url = (attempt.url = request.url ?? this.nodes.current);
+    // A browser cannot tell a refused connection from a lost response, and no client can detect a frozen node.
+    const isPlain = request.effect === "write" && !headers["idempotency-key"];
+    if (isPlain && this.nodes.isSilent(url)) await abortable(this.nodes.probe(url), attempt.signal);
+    attempt.signal?.throwIfAborted();
+    try {
+      if (MAY_RESEND && isPlain && request.isOfKey) return await this.#exchange(attempt, request, withKey(headers));
+    } catch (error) {
+      if (!needsNoKey((error as DunlinError).problem)) throw error;
+    }
+    return await this.#exchange(attempt, request, headers);
+  }
+
+  /** Returns no results if the batch has been refused for a reason that its operations may not share. */
+  async #sendBatch(attempt: Attempt, operations: string[], effect: Request<unknown>["effect"], common: HeaderMap) {
     const read = (reply: Reply): Result[] => {
       const { results } = readJson<{ results: Result[] }>(reply);
       if (results.length !== operations.length) throw new Error("the response lacks some results");
       return results;
     };
-    const body = `{"ops":[${operations.join()}]}`;
+    const headers = MAY_RESEND && effect === "write" ? withKey(common) : common;
     try {
-      return await this.#attempt(url, { method: "POST", path: "/batch", body, effect: "write", signal, read }, headers);
+      return await this.#exchange(attempt, { ...batchRequest(operations), effect, read }, headers);
     } catch (error) {
-      if (error instanceof UnavailableError || ((error as DunlinError).problem?.status ?? 0) >= 500) throw error;
-      return undefined;
+      const { problem } = error as DunlinError;
+      if (!needsNoKey(problem) && (error instanceof UnavailableError || (problem?.status ?? 0) >= 500)) throw error;
+      return [];
     }
   }
 
-  async #attempt<T>(url: string, request: Request<T>, headers: Record<string, string>): Promise<T> {
-    const { method, body, signal } = request;
+  async #exchange<T>(attempt: Attempt, request: Request<T>, headers: HeaderMap): Promise<T> {
+    const { url, signal } = attempt as Attempt & { url: string };
+    const { method, body } = request;
     const timeout = request.timeout ?? this.#timeout;
     const pairs = queryString(request.query);
     const query = request.timeout === null ? pairs.slice(0, -1) : `${pairs}timeout=${Number(timeout)}ms`;
@@ -313,19 +321,24 @@ export class Transport {
       body,
       timeout: timeout * (request.rounds ?? 1) + GRACE_MS + uploading + (request.wait ?? 0),
       signal,
+      dispatcher: this.nodes.dispatcher,
+      isWrite: request.effect !== "none",
+      onBreak: request.isStream ? () => this.nodes.failed(url) : undefined,
+      onSend: () => (attempt.isSent = true),
     };
     if (method === "GET" || message.timeout > this.#timeout + GRACE_MS + MAX_UNPROBED_EXTRA_MS) {
       message.isFrozen = () => this.nodes.isFrozen(url, this.#timeout);
     }
     try {
-      const reply = await (request.isStream ? stream(message, () => this.nodes.failed(url)) : exchange(message));
+      const reply = await exchange(message);
       if (!request.accepts?.includes(reply.status)) this.#check(url, reply);
       if (request.isOfKey) this.nodes.strongKeys.observe(request.path, reply.header("dunlin-consistency") === "strong");
       return request.read(reply);
     } catch (cause) {
-      throw cause instanceof DunlinError && cause.code !== "unreachable" && cause !== signal?.reason
-        ? cause
-        : failureOf(url, cause);
+      if (cause instanceof DunlinError && cause.code !== "unreachable" && cause !== signal?.reason) throw cause;
+      // The calls that wait for this request must not follow it to its node.
+      if (!signal?.aborted) this.nodes.failed(url);
+      throw failureOf(url, cause);
     }
   }
 
@@ -403,6 +416,16 @@ function finalError(cause: unknown, doubt?: DunlinError): unknown {
   if (!doubt) return cause;
   const message = `the write may have been applied: ${doubt.message}`;
   return new OutcomeUnknownError("outcome_unknown", message, doubt.problem, { cause });
+}
+
+/** The key only keeps `fetch` from resending a plain write over a later one. The client itself does not repeat it. */
+function withKey(headers: HeaderMap): HeaderMap {
+  return { ...headers, "idempotency-key": automaticKey() };
+}
+
+/** Returns whether such a write may succeed without that key, which needs a majority and has a quota. */
+export function needsNoKey(problem?: Problem): boolean {
+  return MAY_RESEND && (problem?.parameter === "Idempotency-Key" || problem?.code === "too_few_replicas");
 }
 
 function automaticKey(): string {

@@ -1,5 +1,6 @@
 import type { Schemas } from "./errors.js";
 import { stringify } from "./json.js";
+import type { CallBack } from "./key-order.js";
 import { headersOf, type Abortable, type Attributes, type Conditions } from "./options.js";
 import { readJson, type Request, type Transport } from "./transport.js";
 import { ttlOf, writtenOf, type Written } from "./values.js";
@@ -14,6 +15,7 @@ export async function upload(
   key: string,
   source: ReadableStream<Uint8Array>,
   options: Attributes & Conditions & Abortable,
+  callBack: CallBack = async (read) => read(),
 ): Promise<Written> {
   const { contentType, ttl, metadata, headers, signal, ...conditions } = options;
   const conditionHeaders = headersOf(conditions);
@@ -25,7 +27,7 @@ export async function upload(
   const path = `/uploads/${id}`;
   try {
     let number = 0;
-    for await (const part of parts(source, signal)) {
+    for await (const part of parts(source, callBack, signal)) {
       number += 1;
       await transport.send({ ...step, method: "PUT", path: `${path}/${number}`, body: part });
     }
@@ -39,13 +41,13 @@ export async function upload(
 }
 
 /** Yields at least one part. */
-async function* parts(source: ReadableStream<Uint8Array>, signal?: AbortSignal) {
+async function* parts(source: ReadableStream<Uint8Array>, callBack: CallBack, signal?: AbortSignal) {
   const reader = source.getReader();
   let part = new Uint8Array(PART_BYTES);
   let size = 0;
   try {
     while (true) {
-      const chunk = await abortable(reader.read(), signal);
+      const chunk = await callBack(() => abortable(reader.read(), signal));
       if (chunk.done) break;
       if (!(chunk.value instanceof Uint8Array)) throw new TypeError("the chunks of a stream must be Uint8Arrays");
       for (let offset = 0; offset < chunk.value.length;) {

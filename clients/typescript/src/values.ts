@@ -196,6 +196,11 @@ export function withVersion<T, Fields extends object>(
   return serializable(version);
 }
 
+/** A listing omits large and conflicting values. */
+export function hasValue(version: Version<unknown>): boolean {
+  return !Object.getOwnPropertyDescriptor(version, "value")?.get;
+}
+
 export function entryOf<T>(stored: Stored, parseJson = parse, bytes?: Uint8Array): Entry<T> {
   const revision = stored.revision === undefined ? undefined : BigInt(stored.revision);
   const fields = { key: keyOf(stored), context: stored.context ?? "", revision };

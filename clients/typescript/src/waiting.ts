@@ -36,9 +36,10 @@ export function pause(ms: number, signal?: AbortSignal): Promise<void> {
 
 /** Stops waiting for `promise` when `signal` aborts. */
 export function abortable<T>(promise: Promise<T>, signal?: AbortSignal): Promise<T> {
+  if (!signal) return promise;
   return new Promise((resolve, reject) => {
-    const abort = (): void => reject(signal?.reason);
-    if (signal?.aborted) abort();
+    const abort = (): void => reject(signal.reason);
+    if (signal.aborted) abort();
     void promise.then(resolve, reject).finally(onAbort(signal, abort));
   });
 }
@@ -60,11 +61,13 @@ export class Semaphore {
     return true;
   }
 
-  /** Waits for a permit after `tryAcquire` has failed. */
-  async wait(signal?: AbortSignal): Promise<void> {
+  /** Waits for a permit after `tryAcquire` has failed, and returns the milliseconds that this took. */
+  async wait(signal?: AbortSignal): Promise<number> {
+    const startedAt = performance.now();
     const turn = new Promise<void>((resolve) => this.#arriving.push(resolve));
     try {
       await abortable(turn, signal);
+      return performance.now() - startedAt;
     } catch (error) {
       void turn.then(() => this.release());
       throw error;
