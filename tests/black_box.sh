@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests a built `dunlin` binary from outside.
 #
-# Usage: tests/black_box.sh [conformance] [model] [openapi] [languages] [python-client] [console] [example] [proxies] [alerts] [typescript] [clients] [recipes] [walkthrough] [crosses] [imports]     (default: all)
+# Usage: tests/black_box.sh [conformance] [model] [openapi] [languages] [python-client] [console] [example] [proxies] [alerts] [typescript] [runtimes] [clients] [recipes] [walkthrough] [crosses] [imports]     (default: all)
 #        DUNLIN_OLD_BINARY=FILE tests/black_box.sh upgrade
 #        tests/black_box.sh traces     (needs a binary built with `--features otlp`)
 #
@@ -9,6 +9,7 @@
 # The console, example, proxies and typescript suites need Chromium on the PATH or in CHROMIUM. As root on Debian, they install it.
 # The proxies suite also needs nginx and HAProxy, and the alerts suite needs Prometheus. They install them in the same way.
 # The example, typescript and clients suites install npm in the same way. The last two need Node.js 20 or later.
+# The runtimes suite installs Bun, Deno and workerd with npm, and Node.js with micromamba, unless NODE_20 and NODE_26 name it.
 # The clients suite builds the Rust client's runner with Cargo, unless DUNLIN_SCENARIO_RUNNER names it.
 # The argument `tools` only installs these programs, and needs no binary.
 # The recipes suite needs ccache and OpenTofu on the PATH, or micromamba to install them.
@@ -174,6 +175,19 @@ run() (
         prepare_browser
         "$tools/python" -m pytest --quiet tests/typescript
         ;;
+    runtimes)
+        prepare_npm
+        for version in 20 26; do
+            variable=NODE_$version
+            prefix=$PWD/target/node$version
+            if [ -z "${!variable:-}" ] && [ ! -x "$prefix/bin/node" ]; then
+                hash micromamba || { echo "set $variable to Node.js $version, or install micromamba" >&2; exit 1; }
+                micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge "nodejs=$version"
+            fi
+            export "$variable=${!variable:-$prefix/bin/node}"
+        done
+        "$tools/python" -m pytest --quiet tests/runtimes
+        ;;
     clients)
         prepare_npm
         node clients/typescript/build.js
@@ -207,7 +221,7 @@ run() (
     esac
 )
 
-[ $# -gt 0 ] || set -- conformance model openapi languages python-client console example proxies alerts typescript clients recipes walkthrough crosses imports
+[ $# -gt 0 ] || set -- conformance model openapi languages python-client console example proxies alerts typescript runtimes clients recipes walkthrough crosses imports
 for suite in "$@"; do
     printf '==> %s\n' "$suite"
     run "$suite"
