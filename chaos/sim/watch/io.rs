@@ -4,6 +4,7 @@ use bytes::Bytes;
 use dunlin_core::client::NodeClient;
 use dunlin_core::replication::{Command, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome};
 use dunlin_model::causal::{DotSet, is_deleted};
+use dunlin_model::register::is_hidden;
 use dunlin_store::KeyQuery;
 use std::collections::BTreeMap;
 
@@ -30,7 +31,8 @@ async fn read_prefix(io: &impl NodeClient, prefix: Bytes) -> Option<BTreeMap<Byt
         for key in page.keys {
             let command = Command { key: key.clone(), operation: Operation::Get, options };
             let Outcome::Read(read) = io.execute(command).await else { return None };
-            if !is_deleted(&read.state.versions) {
+            let versions = &read.state.versions;
+            if !is_deleted(versions) && !is_hidden(io.view().layouts.newest(), &key, versions) {
                 store.insert(Bytes::copy_from_slice(key.as_bytes()), read.state.live_dots());
             }
         }

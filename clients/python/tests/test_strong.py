@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import base64
+import hashlib
 import io
 import json
 import signal
@@ -192,8 +194,10 @@ def listed_lock(db: Client, key: str) -> Entry:
 
 
 def count_waiters(db: Client, key: str) -> int:
-    queues = [entry for entry in db.entries(key[:967]) if entry.key.endswith("#dunlin-queue")]
-    return sum(len(json.loads(queue.text)) for queue in queues)
+    if len(key) > 1011:
+        key = key[:967] + base64.urlsafe_b64encode(hashlib.sha256(key.encode()).digest()).decode()
+    queue = db.get(key + "#dunlin-queue")
+    return len(json.loads(queue.text)) if queue else 0
 
 
 def test_lock_skips_a_crashed_waiter(cluster: Cluster, db: Client, key: str) -> None:

@@ -6,8 +6,11 @@ use dunlin_model::base::{Key, KeyPrefix, WallTime};
 use dunlin_model::causal::{Filled, TokenSecret};
 use dunlin_model::filter::PatternError;
 use dunlin_model::policy::{Namespace, Namespaces};
+use dunlin_model::register::is_hidden;
+use dunlin_model::ring::Layout;
 use futures_channel::oneshot;
 use futures_util::future::BoxFuture;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How often a listing checks whether its keys have finished switching to strong consistency.
@@ -33,15 +36,26 @@ pub struct PageContext<'a, N> {
     namespaces: &'a Namespaces,
     /// All keys of a page are judged at this cluster time.
     now: WallTime,
+    layout: Arc<Layout>,
+    shows_hidden_keys: bool,
 }
 
 impl<'a, N: NodeClient> PageContext<'a, N> {
     /// Begins a page whose context tokens are signed with `secret`.
     pub fn new(node: &'a N, budget: &'a dyn PageBudget, secret: TokenSecret, namespaces: &'a Namespaces) -> Self {
-        PageContext { node, budget, secret, namespaces, now: node.now().wall }
+        let layout = Arc::clone(node.view().layouts.newest());
+        PageContext { node, budget, secret, namespaces, now: node.now().wall, layout, shows_hidden_keys: false }
     }
 
-    pub(super) fn view_of(&self, key: &Key, state: Filled) -> KeyView {
+    /// Lets the page include the queues of locks, which no client sees.
+    pub(crate) fn with_hidden_keys(self) -> Self {
+        PageContext { shows_hidden_keys: true, ..self }
+    }
+
+    pub(super) fn view_of(&self, key: &Key, mut state: Filled) -> KeyView {
+        if !self.shows_hidden_keys && is_hidden(&self.layout, key, &state.versions) {
+            state.versions.clear();
+        }
         visible_values(self.node, self.namespaces, self.now, key, state)
     }
 

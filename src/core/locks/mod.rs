@@ -10,4 +10,5 @@ mod waiter;
 pub use keys::{LockError, LockKeys, Stored, Write};
 pub use lease::Grant;
 pub use lock::{AfterWait, Lock};
+pub(crate) use shared_queue::QUEUE_TTL_MS;
 pub use shared_queue::SharedQueues;

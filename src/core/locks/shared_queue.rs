@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 /// The TTL of the queue key.
-pub(super) const QUEUE_TTL_MS: u64 = 5_000;
+pub(crate) const QUEUE_TTL_MS: u64 = 5_000;
 
 /// How long an operation on the queue is retried, before the waiter tries the lock out of order.
 const RETRY_TIME: Duration = Duration::from_secs(1);

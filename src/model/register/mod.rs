@@ -14,7 +14,7 @@ mod transaction;
 mod vote;
 
 pub use history::{Author, Change, ChangeKind, HistoryLog, HistoryLogs, RecordedValue};
-pub use lock_keys::{LOCK_QUEUE_SUFFIX, LOCK_TYPE, is_lock, is_lock_queue, is_lock_renewal};
+pub use lock_keys::{LOCK_QUEUE_SUFFIX, LOCK_TYPE, is_hidden, is_lock, is_lock_queue, is_lock_renewal, is_queue_key};
 pub use receipts::{MAX_RESULT_BYTES, Receipt, Receipts, StepId};
 pub use state::{
     ADOPTED_REVISION, BatchWrite, KeyChange, PendingWrite, Register, highest_revision, revision_at, revision_dot,

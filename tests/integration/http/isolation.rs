@@ -118,8 +118,7 @@ fn revoked_waiter_for_a_lock_gets_401() {
     assert_eq!(status(&mut waiter), 100);
     waiter.get_mut().write_all(body.as_bytes()).unwrap();
     wait_for("the waiter to join the queue", || {
-        let listed = root.send(Request::raw(Method::GET, "/kv?prefix=strong/lock")).json().unwrap();
-        listed.to_string().contains("dunlin-queue").then_some(())
+        (root.send(Request::get(b"strong/lock#dunlin-queue")).status == 200).then_some(())
     });
     root.revoke(&eve);
     assert_eq!(status(&mut waiter), 401);

@@ -3,6 +3,7 @@
 mod faults;
 mod fixture;
 mod limits;
+mod locks;
 mod partition_keys;
 mod prefixes;
 mod scoped_tokens;

@@ -9,6 +9,7 @@ use dunlin_core::replication::{
     StrongOperation, StrongOutcome, Transaction,
 };
 use dunlin_model::base::{Key, Time};
+use dunlin_model::register::LOCK_TYPE;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -95,9 +96,12 @@ impl LockKeys for SimKeys {
         write: Write,
     ) -> Result<(bool, Option<Stored>), Failure> {
         let write = match write {
-            Write::Put(value, ttl_ms) => {
-                KeyOperation::Put(NewContent { value, expiry: Some(ttl_ms).into(), ..NewContent::default() })
-            }
+            Write::Put(value, ttl_ms) => KeyOperation::Put(NewContent {
+                value,
+                content_type: LOCK_TYPE.into(),
+                expiry: Some(ttl_ms).into(),
+                ..NewContent::default()
+            }),
             Write::Touch(ttl_ms) => KeyOperation::Touch(Some(ttl_ms)),
             Write::Delete => KeyOperation::Delete,
         };
@@ -133,6 +137,6 @@ fn stored(outcome: &Outcome) -> Option<Stored> {
         value: content.value.clone(),
         revision: version.dot.counter,
         expires_at: content.expires_at,
-        is_lock: true,
+        is_lock: content.content_type == LOCK_TYPE,
     })
 }

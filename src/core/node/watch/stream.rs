@@ -12,11 +12,13 @@ use bytes::Bytes;
 use dunlin_model::base::{Key, NodeId, WallTime, successor};
 use dunlin_model::causal::{Filled, is_deleted};
 use dunlin_model::filter::json_bytes;
+use dunlin_model::register::{is_hidden, is_queue_key};
 use dunlin_model::ring::Layout;
 use dunlin_store::KeyQuery;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// A watch remembers the states of at least this many and at most twice as many keys, to omit repeated events.
 const REMEMBERED_KEYS: usize = 512;
@@ -209,7 +211,7 @@ impl Watch {
         let listing = (is_reset || self.starts_with_existing_keys).then(Bytes::new);
         self.is_synced = listing.is_none();
         self.sent = Default::default();
-        self.cursor = Some(WatchCursor { positions, listing });
+        self.cursor = Some(WatchCursor::new(positions, listing));
         is_reset.then_some(WatchEvent::Reset).into_iter().chain(self.is_synced.then_some(WatchEvent::Synced)).collect()
     }
 
@@ -218,7 +220,7 @@ impl Watch {
     async fn batch_of(&self, io: &impl NodeClient, changes: Changes) -> Result<Batch, Failure> {
         let Changes { keys, positions, extent, has_strong_keys, layout, .. } = changes;
         let keys = keys.into_iter().map(|key| (key, Reason::Changed)).collect();
-        let mut batch = Batch { keys, cursor: WatchCursor { positions, listing: None }, extent, layout };
+        let mut batch = Batch { keys, cursor: WatchCursor::new(positions, None), extent, layout };
         let Some(from) = self.cursor.as_ref().and_then(|cursor| cursor.listing.clone()) else { return Ok(batch) };
         let [prefix, later @ ..] = self.prefixes.at_or_after(&from) else { return Ok(batch) };
         // An acknowledged write of a strong key may not be stored yet. It must precede `Synced`.
@@ -255,8 +257,9 @@ impl Watch {
                 state.versions.clear();
             }
             let Some((key, reason)) = self.batch.as_mut().and_then(|batch| batch.keys.pop_front()) else { break };
+            let is_shown = self.hide_queue(&key, &mut state);
             let is_needed = reason == Reason::Changed || !state.versions.is_empty();
-            if is_needed && self.remember(&key, &state) {
+            if is_shown && is_needed && self.remember(&key, &state) {
                 events.push(WatchEvent::Changed(key, state));
             }
         }
@@ -265,9 +268,27 @@ impl Watch {
                 self.is_synced = true;
                 events.push(WatchEvent::Synced);
             }
-            self.cursor = Some(cursor);
+            let data_at_queue_keys = self.cursor.as_ref().map_or(0, |previous| previous.data_at_queue_keys);
+            self.cursor = Some(WatchCursor { data_at_queue_keys, ..cursor });
         }
         events
+    }
+
+    /// Removes the queue of a lock from `state`, and returns whether the key may then have an event. A deleted queue looks
+    /// like deleted data, so the absence of such a key is reported only after its data (hidden-queue rule).
+    fn hide_queue(&mut self, key: &Key, state: &mut Filled) -> bool {
+        let (Some(Batch { layout, .. }), Some(cursor)) = (&self.batch, &mut self.cursor) else { return true };
+        if !is_queue_key(layout, key) {
+            return true;
+        }
+        if is_hidden(layout, key, &state.versions) {
+            state.versions.clear();
+        }
+        let bit = 1 << (xxh3_64(key.as_bytes()) % u64::from(u64::BITS));
+        if !state.versions.is_empty() {
+            cursor.data_at_queue_keys |= bit;
+        }
+        cursor.data_at_queue_keys & bit != 0
     }
 
     /// Records the state that the watcher is about to have. Returns `false` if the watcher is known to have it already.
@@ -313,7 +334,7 @@ pub async fn changed_keys(
     let keys: BTreeSet<_> = keys.iter().chain(&unstored).map(Key::as_bytes).collect();
     Ok(ChangeReport {
         keys: (extent == ChangesExtent::All).then(|| keys.into_iter().map(<[u8]>::to_vec).collect()),
-        cursor: WatchCursor { positions, listing: None },
+        cursor: WatchCursor::new(positions, None),
         has_all_logs,
         strong_prefixes: layout.strong.prefixes.clone(),
     })

@@ -378,8 +378,7 @@ fn follower_and_log_stop_when_nobody_watches() {
 
 #[test]
 fn cursor_is_rejected_if_truncated_or_for_another_prefix() {
-    let cursor =
-        WatchCursor { positions: Positions { nodes: vec![Default::default()], ..no_positions() }, listing: None };
+    let cursor = WatchCursor::new(Positions { nodes: vec![Default::default()], ..no_positions() }, None);
     let text = cursor.encode(&WatchedPrefixes::new(["a"]));
     assert_eq!(WatchCursor::decode(text.as_bytes(), &WatchedPrefixes::new(["a"])), Some(cursor));
     assert_eq!(WatchCursor::decode(text.as_bytes(), &WatchedPrefixes::new(["b"])), None);
@@ -446,7 +445,7 @@ impl NodeClient for TwoWrites {
 
 #[test]
 fn changed_keys_cover_the_registers_and_then_the_logs() {
-    let cursor = WatchCursor { positions: no_positions(), listing: None };
+    let cursor = WatchCursor::new(no_positions(), None);
     let report = changed_keys(&TwoWrites::default(), "".into(), Some(cursor)).now_or_never().unwrap().unwrap();
     assert_eq!(report.keys, Some(vec![b"pending".to_vec(), b"stored".to_vec()]));
 }
@@ -455,12 +454,21 @@ fn changed_keys_cover_the_registers_and_then_the_logs() {
 fn cursor_encoding_is_stable() {
     let text = "xMxDLZKSA5GSkgfNASzDxANwL2s";
     let nodes = vec![NodePosition { next: LogPosition { log: 7, offset: 300 }, has_gap: true }];
-    let cursor = WatchCursor {
-        positions: Positions { layout: 3, nodes, scope: WatchScope::Cluster },
-        listing: Some("p/k".into()),
-    };
+    let cursor = WatchCursor::new(Positions { layout: 3, nodes, scope: WatchScope::Cluster }, Some("p/k".into()));
     assert_eq!(cursor.encode(&WatchedPrefixes::new(["p/"])), text);
     assert_eq!(WatchCursor::decode(text.as_bytes(), &WatchedPrefixes::new(["p/"])), Some(cursor));
+}
+
+#[test]
+fn previous_release_reads_a_cursor_that_has_data_at_queue_keys() {
+    use base64::Engine;
+    let prefixes = WatchedPrefixes::new(["p/"]);
+    let plain = WatchCursor::new(no_positions(), None);
+    let cursor = WatchCursor { data_at_queue_keys: 9, ..plain.clone() };
+    let text = cursor.encode(&prefixes);
+    assert_eq!(WatchCursor::decode(text.as_bytes(), &prefixes), Some(cursor));
+    let bytes = base64::engine::general_purpose::URL_SAFE_NO_PAD.decode(text).unwrap();
+    assert_eq!(rmp_serde::from_slice::<WatchCursor>(&bytes[4..]).unwrap(), plain);
 }
 
 #[test]

@@ -6,11 +6,12 @@ use crate::control::View;
 use crate::replication::{Comparison, KeyOperation, NewContent, Transaction, TransactionError};
 use dunlin_model::base::{ClusterVersion, Key, KeyPrefix};
 use dunlin_model::causal::Version;
-use dunlin_model::register::{LOCK_TYPE, is_lock};
+use dunlin_model::register::LOCK_TYPE;
 
-/// Fails if `transaction` would change a lock as if it were data. The change would end the lock unnoticed, or expire with it.
+/// Fails if `transaction` would change a lock or its queue as if it were data. The change would end the lock unnoticed, or
+/// expire with it.
 pub(super) fn check_locks(view: &View, transaction: &Transaction, values: &Values) -> Result<(), TransactionError> {
-    if !transaction.operations().any(|(key, _)| is_guarded(view, key, values.get(key))) {
+    if !transaction.operations().any(|(key, _)| is_guarded(view, values.get(key))) {
         return Ok(());
     }
     let succeeded = all_hold(&transaction.comparisons, values)?;
@@ -32,21 +33,21 @@ pub(super) fn check_locks(view: &View, transaction: &Transaction, values: &Value
     Ok(())
 }
 
-/// Fails if `before` is a lock, unless another lock replaces it.
+/// Fails if `before` is a lock or a queue, unless another one replaces it.
 pub(super) fn check_change(
     view: &View,
     key: &Key,
     before: Option<&Version>,
     replacement: Option<&NewContent>,
 ) -> Result<(), TransactionError> {
-    if is_guarded(view, key, before) && replacement.is_none_or(|content| content.content_type != LOCK_TYPE) {
+    if is_guarded(view, before) && replacement.is_none_or(|content| content.content_type != LOCK_TYPE) {
         return Err(TransactionError::IsLock(KeyPrefix::new(key.as_bytes())));
     }
     Ok(())
 }
 
 /// Nodes of release 0.4.0 could not decode the error.
-fn is_guarded(view: &View, key: &Key, value: Option<&Version>) -> bool {
-    value.is_some_and(|value| is_lock(key, &value.content))
+fn is_guarded(view: &View, value: Option<&Version>) -> bool {
+    value.is_some_and(|value| value.content.content_type == LOCK_TYPE)
         && view.layouts.newest().cluster_version >= ClusterVersion::V6
 }
