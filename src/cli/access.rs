@@ -361,7 +361,7 @@ impl UserCommand {
         match self {
             Self::Add(add) => add.run(),
             Self::List(admin) => admin.print("/admin/users", |response| table(response, "users", &USER_COLUMNS)),
-            Self::Remove { name, admin } => admin.request(Method::DELETE, &user_path(&name), None),
+            Self::Remove { name, admin } => remove_credential(&admin, "user", &name),
             Self::Password { name, password, admin } => {
                 update_user(&admin, &name, &UserRequest { password: Some(password.read()?), grants: None })
             }
@@ -409,7 +409,7 @@ impl TokenCommand {
             Self::Revoke { id, admin } => {
                 // Request paths are logged, so send only the id if the user passed a whole token.
                 let id = BearerToken::parse(id.trim()).map_or(id, |token| token.id().to_owned());
-                admin.request(Method::DELETE, &format!("/admin/tokens/{}", escaped(id.as_bytes())), None)
+                remove_credential(&admin, "token", &id)
             }
         }
     }
@@ -449,6 +449,24 @@ fn report_reach(admin: &AdminArgs, prefix: &KeyPrefix, before: &[NamespaceInfo])
     let Namespaces { namespaces: after, .. } = admin.request(Method::GET, "/admin/namespaces", None)?;
     for note in crate::reach::notes(prefix, before, &after) {
         eprintln!("note: {note}");
+    }
+    Ok(())
+}
+
+/// Removes a credential of the `kind` user or token.
+fn remove_credential(admin: &AdminArgs, kind: &str, name: &str) -> Result<()> {
+    // The caller may be unable to ask afterwards, and a failure to ask must not prevent the removal.
+    let get = |path: &str| admin.request::<Value>(Method::GET, path, None).unwrap_or_default();
+    let plural = format!("{kind}s");
+    let listed = get(&format!("/admin/{plural}"));
+    let is_last = listed.get(&plural).and_then(Value::as_array).is_some_and(|all| all.len() == 1);
+    let needs_note = is_last && get("/admin/auth").get("enabled") == Some(&Value::Bool(true));
+    admin.request::<()>(Method::DELETE, &format!("/admin/{plural}/{}", escaped(name.as_bytes())), None)?;
+    if needs_note {
+        eprintln!(
+            "note: that was the last {kind}, but authentication stays on. The file admin-token in the data directory of a \
+             node still works, and `dunlin auth disable` turns authentication off"
+        );
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 #[derive(clap::Args)]
 pub(crate) struct ForceArgs {
-    /// Confirm a change that is otherwise refused, such as one that discards a history or gives all keys a TTL
+    /// Confirm a change that is otherwise refused, such as one that discards a history or siblings, or applies to all keys
     #[arg(long)]
     force: bool,
 }

@@ -1,24 +1,28 @@
-//! Refuses the changes of namespaces that lose data or cannot be undone, until the request confirms them.
+//! Refuses the changes of namespaces that lose data or apply to all keys, until the request confirms them.
 
 use super::layout::{FORCE, force};
 use crate::protocol::endpoint::{Endpoint, Parameter};
 use crate::protocol::problem::Problem;
 use crate::routing::ApiRequest;
 use bytes::Bytes;
-use dunlin_api::{Code, Consistency, NamespaceInfo, Role};
-use dunlin_core::replication::{HistoryKeys, HistoryStart};
-use dunlin_model::policy::{KeyPrefix, Namespace, Namespaces};
+use dunlin_api::{Code, NamespaceInfo, Role};
+use dunlin_core::replication::{HistoryKeys, HistoryStart, MAX_PAGE_KEYS};
+use dunlin_model::policy::{Conflicts, KeyPrefix, Namespace, Namespaces};
 use dunlin_model::ring::HistoryShard;
 use dunlin_service::auth::Caller;
-use dunlin_service::kv::{HistoryRequest, KeyValueService, ListRequest, ServiceError, read_history};
+use dunlin_service::kv::{HistoryRequest, KeyValueService, ListRequest, Listing, ServiceError, read_history};
 use dunlin_service::layouts::checks::Force;
 use dunlin_service::prefixes::Switch;
-use std::collections::BTreeMap;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Maximum number of losses that a refusal names. It counts the others.
 const MAX_NAMED_LOSSES: usize = 8;
+
+/// How long a request searches a prefix for siblings. After that, it assumes that there are some.
+const MAX_SIBLING_SEARCH: Duration = Duration::from_secs(3);
 
 pub(super) const CONFIRM: Parameter =
     Parameter { description: "Confirms a change that would otherwise get 409 `confirmation_required`.", ..FORCE };
@@ -35,14 +39,14 @@ pub(super) enum Removals {
 }
 
 /// An effect of a change on the keys with a prefix.
-#[derive(Clone, Copy)]
 enum Loss {
     History,
     Retention,
     InheritedTtl,
-    TtlOfAll,
-    QuotaOfAll,
-    AllStrong,
+    Siblings,
+    /// The empty prefix gets another value of the setting with this name. It is null if the setting is removed.
+    SettingOfAll(String, Value),
+    SchemaOfAll,
 }
 
 /// Fails if `switches` cause a loss that the request has not confirmed. `results` are the namespaces that they keep.
@@ -66,11 +70,14 @@ pub(super) async fn check_confirmed(
     let after = Namespaces::new(after);
     let reader = request.caller.clone().reading_restores();
     let mut descriptions = Vec::new();
-    for Switch { prefix, is_strong, .. } in switches {
+    for switch @ Switch { prefix, .. } in switches {
         let mut losses = losses_of(prefix, &rules.namespaces, &after, removals);
-        if prefix.is_empty() && *is_strong == Some(true) && service.core().consistency().of(b"") != Consistency::Strong
-        {
-            losses.push(Loss::AllStrong);
+        // An unset variable or a blank field must not change the keys of other applications.
+        if prefix.is_empty() {
+            losses.extend(changed_settings(service, &rules.namespaces, &after));
+            if !switch.is_in(&request.state.admin()?.prefixes.layout()) {
+                losses.push(Loss::SchemaOfAll);
+            }
         }
         for loss in losses {
             // A node that cannot read the data must assume that there is some.
@@ -100,14 +107,32 @@ fn losses_of(prefix: &KeyPrefix, before: &Namespaces, after: &Namespaces, remova
     if removals == Removals::Implied && old.ttl_ms.is_some() && new.ttl_ms.is_none() && is_lower(old_ttl, new_ttl) {
         losses.push(Loss::InheritedTtl);
     }
-    // An unset variable or a blank field must not make the keys of other applications expire, or their writes fail.
-    if prefix.is_empty() && is_lower(old_ttl, new_ttl) {
-        losses.push(Loss::TtlOfAll);
-    }
-    if prefix.is_empty() && is_lower(old.max_bytes, new.max_bytes) {
-        losses.push(Loss::QuotaOfAll);
+    let [old_conflicts, new_conflicts] =
+        [before, after].map(|all| all.effective(prefix.as_bytes()).and_then(|settings| settings.conflicts));
+    if discarded_siblings(new_conflicts) > discarded_siblings(old_conflicts) {
+        losses.push(Loss::Siblings);
     }
     losses
+}
+
+/// Orders the policies by the siblings that they discard.
+fn discarded_siblings(conflicts: Option<Conflicts>) -> u8 {
+    match conflicts.unwrap_or_default() {
+        Conflicts::Siblings => 0,
+        Conflicts::Auto => 1,
+        Conflicts::Newest => 2,
+    }
+}
+
+/// Compares the settings of the empty prefix. It names none of them, so that it also covers those that are added later.
+fn changed_settings(service: &KeyValueService, before: &Namespaces, after: &Namespaces) -> Vec<Loss> {
+    let [old, new] = [before, after].map(|all| {
+        let own = all.get(&KeyPrefix::default()).cloned().unwrap_or_default();
+        service.core().consistency().applicable(b"", own.or(&Namespace::defaults())).fields()
+    });
+    let names = BTreeSet::from_iter(old.keys().chain(new.keys()));
+    let changed = names.into_iter().filter(|name| old.get(*name) != new.get(*name));
+    changed.map(|name| Loss::SettingOfAll(name.clone(), new.get(name).cloned().unwrap_or_default())).collect()
 }
 
 fn refusal(mut descriptions: Vec<String>) -> Problem {
@@ -124,29 +149,29 @@ fn refusal(mut descriptions: Vec<String>) -> Problem {
 }
 
 impl Loss {
-    fn describe(self, prefix: &KeyPrefix) -> String {
+    fn describe(&self, prefix: &KeyPrefix) -> String {
+        let of_all = |effect: &str| format!("the prefix is empty, so all keys of the cluster would {effect}");
         match self {
             Loss::History => format!("all recorded changes in the history of {prefix:?} would be lost"),
             Loss::Retention => format!("the recorded changes beyond the shorter history of {prefix:?} would be lost"),
             Loss::InheritedTtl => {
                 format!("the keys of {prefix:?} would inherit a shorter TTL, and expire after their next write")
             }
-            Loss::TtlOfAll => {
-                "the prefix is empty, so all keys of the cluster would get this TTL, and expire after their next write"
-                    .into()
-            }
-            Loss::QuotaOfAll => {
-                "the prefix is empty, so the writes of all keys of the cluster would fail beyond this quota".into()
-            }
-            Loss::AllStrong => {
-                "the prefix is empty, so all keys of the cluster would become strong, which cannot be undone".into()
-            }
+            Loss::Siblings => format!("keys of {prefix:?} that have siblings could lose all but their newest value"),
+            Loss::SettingOfAll(name, value) => of_all(&match (name.as_str(), value) {
+                ("ttl_ms", Value::Number(_)) => "get this TTL, and expire after their next write".into(),
+                ("max_bytes", Value::Number(_)) => "share this quota, beyond which their writes fail".into(),
+                (_, Value::Null) => format!("lose the setting {name}"),
+                _ => format!("get the setting {name} = {value}"),
+            }),
+            // The other changes of a schema are refused if the prefix has keys.
+            Loss::SchemaOfAll => of_all("become strong, which cannot be undone"),
         }
     }
 
     /// Returns whether `prefix` has the recorded changes or the keys to which the loss applies.
     async fn concerns_data(
-        self,
+        &self,
         service: &KeyValueService,
         reader: &Caller,
         prefix: &KeyPrefix,
@@ -165,7 +190,26 @@ impl Loss {
             let page = read_history(service, reader, first, std::future::pending()).await?;
             return Ok(!page.changes.is_empty() || page.has_more);
         }
-        let page = service.list(reader, &ListRequest { prefix, ..ListRequest::default() })?.next_page(1).await?;
+        let mut listing = service.list(reader, &ListRequest { prefix, ..ListRequest::default() })?;
+        if matches!(self, Loss::Siblings) {
+            return may_have_siblings(listing).await;
+        }
+        let page = listing.next_page(1).await?;
         Ok(!page.items.is_empty() || page.next.is_some())
     }
+}
+
+/// Returns false only if it has seen all keys of `listing`, and none has siblings.
+async fn may_have_siblings(mut listing: Listing) -> Result<bool, ServiceError> {
+    let deadline = Instant::now() + MAX_SIBLING_SEARCH;
+    while Instant::now() < deadline {
+        let page = listing.next_page(MAX_PAGE_KEYS).await?;
+        if page.items.iter().any(|item| item.sibling_count > 1) {
+            return Ok(true);
+        }
+        if page.next.is_none() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

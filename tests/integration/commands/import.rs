@@ -45,7 +45,7 @@ fn import_is_independent_of_namespace_settings_and_existing_values() {
 fn values_that_a_namespace_hides_do_not_become_a_conflict() {
     let (_cluster, node) = single_node(&[]);
     write_siblings(&node, b"key", 2, |number| number.to_string());
-    set_namespace(&node, "", r#"{"conflicts":"newest"}"#);
+    set_namespace(&node, "?force=true", r#"{"conflicts":"newest"}"#);
     let expected = json!([{"value": "1", "content_type": "application/octet-stream"}]);
     assert_eq!(contents(&["--url", &node.url()])[r#"{"key":"key"}"#], expected);
 }

@@ -2,9 +2,10 @@
 
 use crate::support::commands::{fails, path, send, succeeds};
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair, make_strong, single_node};
-use crate::support::process::wait_for;
+use crate::support::process::{dunlin, wait_for};
 use crate::support::requests::{expect, expect_problem, set_namespace, with_header};
 use dunlin_client::{Method, Request};
+use dunlin_model::policy::Namespace;
 use serde_json::{Value, json};
 
 fn patch(prefix: &str, settings: &Value) -> Request {
@@ -56,6 +57,74 @@ fn no_route_loses_data_without_a_confirmation() {
     expect(200, node.send(patch("s/h/", &json!({"history_ms": 7_200_000}))));
     expect(204, node.send(delete("s/h/").query("force", "true")));
     expect(200, node.send(patch("", &json!({"consistency": "strong"})).query("force", "true")));
+}
+
+#[test]
+fn every_setting_of_the_empty_prefix_needs_a_confirmation_if_there_are_keys() {
+    let (_cluster, node) = single_node(&[]);
+    let settings = json!({
+        "conflicts": "siblings", "blind_writes": "reject", "ttl_ms": 9_000_000, "r": "1", "w": "1", "sloppy": true,
+        "compression": "zstd", "indexes": ["/a"], "max_bytes": 1_000_000, "history_ms": 9_000_000,
+    });
+    for name in Namespace::FIELDS {
+        assert!(!settings[name].is_null(), "add a value for {name}");
+        if name == "history_ms" {
+            make_strong(&node, "");
+        }
+        let [set, unset] = [&settings[name], &Value::Null].map(|value| patch("", &json!({name: value})));
+        expect(200, node.send(set.clone()));
+        expect(200, node.send(unset.clone()));
+        send(&node, Request::put(b"key", "1"));
+        for change in [set, unset] {
+            let problem = expect_problem(409, "confirmation_required", node.send(change.clone()));
+            assert!(problem["detail"].as_str().unwrap().contains("all keys of the cluster"), "{problem}");
+            expect(200, node.send(change.clone().query("force", "true")));
+            expect(200, node.send(change));
+        }
+        expect(200, node.send(patch("", &json!({"conflicts": null, "blind_writes": "overwrite"}))));
+        send(&node, Request::delete(b"key"));
+    }
+}
+
+#[test]
+fn siblings_are_discarded_only_after_a_confirmation() {
+    let (_cluster, node) = single_node(&[]);
+    send(&node, set_namespace("a/", &json!({"conflicts": "newest"})));
+    send(&node, set_namespace("a/kept/", &json!({"conflicts": "siblings", "blind_writes": "sibling"})));
+    for (key, value) in [("a/kept/x", "1"), ("a/kept/y/z", "1"), ("a/kept/y/z", "2")] {
+        send(&node, Request::put(key.as_bytes(), value));
+    }
+    let newest = json!({"conflicts": "newest"});
+    for request in [
+        patch("a/kept/", &newest),
+        patch("a/kept/y/", &newest),
+        patch("a/kept/", &json!({"conflicts": null})),
+        patch_all(&json!({"namespaces": {"a/kept/": newest}})),
+        set_namespace("a/kept/", &json!({})),
+        delete("a/kept/"),
+    ] {
+        let problem = expect_problem(409, "confirmation_required", node.send(request));
+        assert!(problem["detail"].as_str().unwrap().contains("siblings"), "{problem}");
+    }
+    expect(409, node.send(Request::get(b"a/kept/y/z")));
+    expect(200, node.send(patch("a/kept/x", &newest)));
+    expect(200, node.send(patch("a/kept/", &newest).query("force", "true")));
+    expect(200, node.send(patch("a/kept/", &json!({"conflicts": "siblings"}))));
+}
+
+#[test]
+fn removing_the_last_user_says_that_authentication_stays_on() {
+    let (_cluster, node) = single_node(&[]);
+    let run = |words: &[&str]| {
+        let output = dunlin().args(words).args(["--url", &node.url(), "--user", "ada:long enough"]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    succeeds(&["user", "add", "ada", "--role", "admin", "--password", "long enough", "--url", &node.url()]);
+    run(&["user", "add", "bob", "--role", "read", "--no-password"]);
+    assert!(!run(&["user", "remove", "bob"]).contains("authentication"));
+    assert!(run(&["user", "remove", "ada"]).contains("authentication stays on"));
+    expect(401, node.send(Request::get(b"key")));
 }
 
 #[test]
