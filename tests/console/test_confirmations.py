@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from playwright.sync_api import expect
+from playwright.sync_api import Page, expect
 
-from harness import Cluster, Console
+from harness import SINGLE_NODE, Cluster, Console, running_cluster
 
 
 def test_history_ends_only_after_its_loss_is_confirmed(admin: Console, cluster: Cluster) -> None:
@@ -36,6 +36,33 @@ def test_confirmation_for_a_blank_prefix_ends_with_the_next_input(admin: Console
     admin.dialog.get_by_label("Key prefix").fill("hourly/")
     expect(admin.button("Save anyway")).to_have_count(0)
     admin.submit("Save")
+
+
+def test_empty_cluster_asks_about_a_blank_prefix_and_about_its_last_user(page: Page) -> None:
+    with running_cluster(*SINGLE_NODE) as cluster:
+        console = Console(page, cluster.url)
+        console.open("namespaces")
+        for opener, conflicts in (("New namespace", "newest"), ("Edit", "siblings")):
+            before = cluster.request("GET", "/admin/namespaces").json()["namespaces"]
+            console.button(opener).click()
+            console.dialog.get_by_label("Conflicts").select_option(conflicts)
+            console.button("Save", console.dialog).click()
+            expect(console.dialog.get_by_role("alert")).to_contain_text("all keys of the cluster")
+            assert cluster.request("GET", "/admin/namespaces").json()["namespaces"] == before
+            console.submit("Save anyway")
+            expect(page.get_by_role("row").filter(has_text="All keys")).to_contain_text(conflicts)
+
+        cluster.add_user("only", {"role": "admin"})
+        cluster.add_user("other", {"role": "read"})
+        console.sign_in("only")
+        expect(console.button("Sign out")).to_be_visible()
+        console.open("access")
+        console.button("Remove", console.row("Users", "other")).click()
+        expect(console.dialog).not_to_contain_text("authentication stays on")
+        console.submit("Remove")
+        expect(console.row("Users", "other")).to_have_count(0)
+        console.button("Remove", console.row("Users", "only")).click()
+        expect(console.dialog).to_contain_text("This is the last user, but authentication stays on.")
 
 
 def test_forms_keep_what_another_admin_has_created_meanwhile(admin: Console, cluster: Cluster) -> None:

@@ -27,6 +27,49 @@ def test_user_with_a_literal_star_in_a_grant_can_be_edited(admin: Console, clust
     expect(admin.row("Users", "starred")).to_contain_text("write: /a*")
 
 
+def test_edit_of_a_user_keeps_the_grants_that_it_does_not_touch(admin: Console, cluster: Cluster) -> None:
+    prefixes = ("team/", "%20%FF%20", "/a%2A", "%5Cx41", "%0A")
+    grants = [{"role": role, "prefix": prefix} for role in ("metrics", "read", "write") for prefix in prefixes]
+    cluster.add_user("scoped", {"role": "read", "prefix": "edited/"}, *grants)
+
+    def stored() -> list[dict[str, str]]:
+        users = cluster.request("GET", "/admin/users").json()["users"]
+        return next(user["grants"] for user in users if user["name"] == "scoped")
+
+    before = stored()
+    admin.open("access")
+    admin.button("Edit", admin.row("Users", "scoped")).click()
+    admin.dialog.get_by_label("Role", exact=True).first.select_option("write")
+    admin.submit("Save")
+    assert stored() == [{"role": "write", "prefix": "edited/"}, *before[1:]]
+
+
+def test_form_that_is_saved_unchanged_sends_nothing(admin: Console, cluster: Cluster) -> None:
+    cluster.add_user("untouched", {"role": "metrics", "prefix": "team/"})
+    indexes = ["/trailing ", "/two\nlines"]
+    settings = {"indexes": indexes, "ttl_ms": 90_000_001}
+    assert cluster.request("PUT", "/admin/namespaces/untouched/", settings).status < 300
+    cluster.put("untouched/a", "one\r\ntwo\r")
+    writes = []
+    admin.page.on("request", lambda request: request.method in ("GET", "HEAD") or writes.append(request.url))
+    row = admin.page.get_by_role("row").filter(has_text="untouched")
+    for page, parameters, within in (
+        ("keys", {"key": "untouched/a"}, admin.region("Key")),
+        ("access", {}, row),
+        ("namespaces", {}, row.filter(has_text="untouched/")),
+    ):
+        admin.open(page, **parameters)
+        admin.button("Edit", within).click()
+        admin.submit("Save")
+    assert writes == []
+
+    admin.button("Edit", row).click()
+    admin.dialog.get_by_label("Default TTL").fill("1d")
+    admin.submit("Save")
+    namespaces = cluster.request("GET", "/admin/namespaces").json()["namespaces"]
+    assert {"prefix": "untouched/", "indexes": indexes, "ttl_ms": 86_400_000} in namespaces
+
+
 def test_errors_use_the_words_of_the_form(admin: Console) -> None:
     admin.open("namespaces")
     admin.button("New namespace").click()

@@ -93,6 +93,34 @@ def test_lock_shows_its_holder_and_can_only_be_deleted(admin: Console, cluster: 
     assert acquire("next") == 200
 
 
+def test_lock_is_marked_and_its_queue_is_hidden(admin: Console, cluster: Cluster) -> None:
+    assert cluster.request("PUT", "/admin/namespaces/strong/jobs/", {"history_ms": 3_600_000}).status == 200
+    lock = {"key": "strong/jobs/leader", "holder": "first", "ttl": "1h"}
+    cluster.put("strong/jobs/plan", "data")
+    assert cluster.request("POST", "/locks/acquire", lock).status == 200
+    assert cluster.request("POST", "/locks/release", {"key": lock["key"], "holder": "first"}).status == 200
+    assert cluster.request("POST", "/locks/acquire", lock).status == 200
+    waiter = {**lock, "holder": "second", "wait": "200ms", "keep_place": True}
+    assert cluster.request("POST", "/locks/acquire", waiter).status == 409
+    admin.open("keys", prefix="strong/jobs/", history="true")
+    entries = admin.region("Key list").get_by_role("listitem")
+    expect(entries).to_have_text([re.compile(r"leader\s*Lock"), re.compile(r"plan\s*4 B")])
+    changes = admin.region("History").get_by_role("listitem")
+    expect(changes).to_have_count(4)
+    expect(changes.filter(has=admin.page.get_by_text("Lock", exact=True))).to_contain_text(["leader"] * 3)
+
+    admin.button("New key").click()
+    admin.dialog.get_by_label("Key", exact=True).fill(lock["key"])
+    admin.button("Save", admin.dialog).click()
+    expect(admin.dialog.get_by_role("alert")).to_contain_text("the key is a held lock")
+    expect(admin.button("Overwrite")).to_have_count(0)
+    admin.submit("Cancel")
+
+    assert cluster.request("POST", "/locks/acquire", waiter).status == 409
+    admin.open("keys", key="strong/jobs/leader#dunlin-queue")
+    expect(admin.region("Key")).to_contain_text("This key has no value")
+
+
 def test_open_transaction_is_listed_and_aborted(admin: Console, cluster: Cluster) -> None:
     begun = cluster.request("POST", "/transactions", {"ttl": "10m", "exclusive": "strong/bank/"}).json()
     admin.open("transactions")

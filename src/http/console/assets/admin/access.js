@@ -10,7 +10,7 @@ import { Badge, Button, Card, Empty, Facts, Field, Loaded, Notice, PageHeader, S
 const REFRESH_MS = 5000;
 
 const isCaller = (name) => session.value.caller?.name === name;
-const takesPrefix = (role) => role === 'read' || role === 'write';
+const takesPrefix = (role) => role !== 'admin';
 
 export const AccessPage = () => html`
   <${PageHeader} title="Access"
@@ -31,12 +31,20 @@ const Grants = ({ grants }) =>
 /** `name` is the name that `/whoami` returns for these credentials, and `facts` describe them. */
 function confirmRemoval({ action, name, facts, path, resource }) {
   const own = isCaller(name) ? ', including this console' : '';
+  const { users, tokens } = resource.data;
+  const isLast = (users ?? tokens).length === 1 && !isAnonymous();
   confirm({
     title: `${action} ${name}?`,
     text: html`
       <div class="stack">
         <${Facts} items=${facts} />
         <p>Clients that use these credentials will be rejected${own}. This cannot be undone.</p>
+        ${isLast && html`
+          <${Notice} tone="warning">
+            This is the last ${users ? 'user' : 'token'}, but authentication stays on. The file${' '}
+            <code>admin-token</code> in the data directory of a node still works, and${' '}
+            <code>dunlin auth disable</code> turns authentication off.
+          <//>`}
       </div>`,
     action,
     async run() {
@@ -130,9 +138,9 @@ function useGrants(initial = [{ role: isAnonymous() ? 'admin' : 'read' }]) {
       <legend>Roles</legend>
       ${rows.map(({ role, prefix }, index) => html`
         <div class="input-row">
-          <${Select} aria-label="Role" options=${['metrics', 'read', 'write', 'admin']} value=${role}
+          <${Select} name="role" aria-label="Role" options=${['metrics', 'read', 'write', 'admin']} value=${role}
             onInput=${setter(index, 'role')} />
-          <input aria-label="Key prefix" class="mono"
+          <input name="prefix" aria-label="Key prefix" class="mono"
             placeholder=${takesPrefix(role) ? 'All keys, or a prefix' : 'The whole cluster'}
             disabled=${!takesPrefix(role)} value=${takesPrefix(role) ? prefix : ''}
             onInput=${setter(index, 'prefix')} />
@@ -166,7 +174,7 @@ function UserForm({ user, onSaved }) {
     ? 'Leave it empty to keep the current one.'
     : !isAnonymous() && 'Without one, the user needs a client certificate.';
   return html`
-    <${Dialog} title=${user ? `Edit ${user.name}` : 'New user'} action="Save" onSubmit=${save}>
+    <${Dialog} title=${user ? `Edit ${user.name}` : 'New user'} action="Save" isEdit=${Boolean(user)} onSubmit=${save}>
       ${!user && html`<${Field} label="Name" name="name" required />`}
       <${Field} label="Password" name="password" type="password" autocomplete="new-password"
         required=${isAnonymous()} hint=${hint} />

@@ -1,6 +1,6 @@
 // The namespaces, and the form that creates or changes one.
 
-import { get, IF_ABSENT, send } from '../lib/api.js';
+import { ApiError, get, IF_ABSENT, send } from '../lib/api.js';
 import { fromDisplay, fromPercent, fromTypedPrefix, toDisplay, toPercent } from '../lib/bytes.js';
 import { Dialog, openDialog, toast } from '../lib/dialogs.js';
 import { duration, DURATION_PATTERN, parseDuration, size } from '../lib/format.js';
@@ -36,6 +36,32 @@ async function update(prefix, changes, query) {
   await send('PATCH', `admin/namespaces${query}`, body).catch((error) => {
     throw error.status === 404 ? new Error('Nothing was saved, because the namespace has been removed.') : error;
   });
+}
+
+/** The node asks only if keys exist, but a blank field is as likely to be a mistake in an empty cluster. */
+async function askAboutAllKeys(changes) {
+  await send('PATCH', 'admin/namespaces', { namespaces: { '': changes }, dry_run: true });
+  const detail = 'nothing was changed, because the prefix is empty, so these settings would apply to all keys of the cluster';
+  throw new ApiError({ status: 409, code: 'confirmation_required', detail });
+}
+
+/** Returns the settings that the fields of a `NamespaceForm` stand for. Those that are not set are null. */
+function settingsOf({ consistency, type, segments, ttl, history, sloppy, indexes, quota, ...texts }) {
+  const pointers = indexes
+    .split('\n')
+    .map((line) => line.trim())
+    .filter(Boolean);
+  return {
+    ...Object.fromEntries(TEXT_SETTINGS.map((name) => [name, texts[name] || null])),
+    consistency: consistency || null,
+    type: type || null,
+    partition_segments: segments ? Number(segments) : null,
+    ttl_ms: ttl === 'none' ? ttl : (parseDuration(ttl) ?? null),
+    history_ms: parseDuration(history) ?? null,
+    max_bytes: quota ? Number(quota) : null,
+    sloppy: sloppy ? sloppy === 'true' : null,
+    indexes: pointers.length ? pointers.map((pointer) => (pointer === WHOLE_VALUE ? '' : pointer)) : null,
+  };
 }
 
 export function NamespacesPage() {
@@ -89,14 +115,14 @@ export function NamespacesPage() {
 }
 
 /**
- * A `Dialog` whose `onSubmit` also gets the query of its request. If the node refuses a loss, the dialog shows it, and
+ * A `Dialog` whose `onSubmit` first gets the query of its request. If the node refuses a loss, the dialog shows it, and
  * only the button `overrideLabel` confirms it. Any input withdraws that offer, because the loss may then be another.
  */
 function GuardedDialog({ overrideLabel, onSubmit, children, ...properties }) {
   const [loss, setLoss] = useState(null);
-  async function submit(fields) {
+  async function submit(fields, initial) {
     try {
-      await onSubmit(fields, loss ? '?force=true' : '');
+      await onSubmit(loss ? '?force=true' : '', fields, initial);
     } catch (error) {
       if (error.code === 'confirmation_required') setLoss(error);
       throw error;
@@ -109,7 +135,7 @@ function GuardedDialog({ overrideLabel, onSubmit, children, ...properties }) {
 }
 
 function RemovalForm({ prefix, onRemoved }) {
-  async function remove(_, query) {
+  async function remove(query) {
     await send('DELETE', pathOf(prefix) + query);
     toast('Removed the namespace');
     onRemoved();
@@ -131,26 +157,13 @@ function NamespaceForm({ namespace, all, onSaved }) {
   const nested = all.filter(({ prefix }) => prefix !== ownPrefix && prefix.startsWith(ownPrefix));
   const changesSchema = String([consistency, type, segments]) !== String([old.consistency, old.type, old.partition_segments]);
 
-  async function save({ prefix: typed, ttl, history, sloppy, indexes, quota, ...settings }, query) {
-    const prefix = old.prefix ?? fromTypedPrefix(typed);
-    const pointers = indexes
-      .split('\n')
-      .map((line) => line.trim())
-      .filter(Boolean);
-    const wanted = {
-      ...Object.fromEntries(TEXT_SETTINGS.map((name) => [name, settings[name] || null])),
-      consistency: consistency || null,
-      type: type || null,
-      partition_segments: segments === '' ? null : Number(segments),
-      ttl_ms: ttl === 'none' ? ttl : (parseDuration(ttl) ?? null),
-      history_ms: parseDuration(history) ?? null,
-      max_bytes: quota ? Number(quota) : null,
-      sloppy: sloppy ? sloppy === 'true' : null,
-      indexes: pointers.length ? pointers.map((pointer) => (pointer === WHOLE_VALUE ? '' : pointer)) : null,
-    };
+  async function save(query, fields, initial) {
+    const prefix = old.prefix ?? fromTypedPrefix(fields.prefix);
     // Another admin may have changed the other settings since the form was opened.
-    const isChanged = ([name, value]) => JSON.stringify(value) !== JSON.stringify(old[name] ?? null);
-    const changes = Object.fromEntries(Object.entries(wanted).filter(isChanged));
+    const before = settingsOf(initial);
+    const isChanged = ([name, value]) => JSON.stringify(value) !== JSON.stringify(before[name]);
+    const changes = Object.fromEntries(Object.entries(settingsOf(fields)).filter(isChanged));
+    if (!prefix && !query) await askAboutAllKeys(changes);
     if (namespace) await update(prefix, changes, query);
     else await send('PATCH', pathOf(prefix) + query, changes, IF_ABSENT);
     toast('Saved the namespace');
@@ -167,7 +180,7 @@ function NamespaceForm({ namespace, all, onSaved }) {
 
   return html`
     <${GuardedDialog} title=${namespace ? `Edit ${nameOf(old.prefix)}` : 'New namespace'} action="Save"
-      overrideLabel="Save anyway" onSubmit=${save}>
+      isEdit=${Boolean(namespace)} overrideLabel="Save anyway" onSubmit=${save}>
       ${!namespace && html`<${Field} label="Key prefix" name="prefix" class="mono" placeholder="Empty for all keys"
         onInput=${(event) => setTypedPrefix(event.target.value)} />`}
       ${nested.length > 0 && html`

@@ -56,8 +56,13 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
       if (isGenerated) key = await postKey(key, blob, options);
       else await writeKey(key, conflict?.key === key ? conflict : entry, blob, options);
     } catch (error) {
-      if (error.status === 412) {
-        setConflict({ ...(await readKey(key)), lastSeen });
+      if (error.status === 412 || error.code === 'key_is_lock') {
+        const current = await readKey(key);
+        if (current.isLock || error.code === 'key_is_lock') {
+          setConflict(null);
+          throw new Error('Nothing was saved, because the key is a held lock. Use another key.', { cause: error });
+        }
+        setConflict({ ...current, lastSeen });
         throw new Error(`Nothing was saved, because the key ${entry || conflict ? 'has changed' : 'already exists'}.`);
       }
       if (error.code !== 'wrong_type') throw error;
@@ -97,6 +102,7 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
   const keptExpiry = replaced && (replaced.expires_at ? `Keep: ${relative(replaced.expires_at)}` : 'Keep: never');
   return html`
     <${Dialog} title=${entry ? `Edit ${toDisplay(entry.key)}` : 'New key'} size="wide" onSubmit=${save}
+      isEdit=${entry?.siblings.length === 1 && !conflict}
       action="Save" overrideLabel=${conflict && 'Overwrite'} stopLabel=${progress !== null && progress < 1 && 'Stop'}>
       ${!entry && html`
         <${Field} label=${isGenerated ? 'Prefix' : 'Key'} name="key" class="mono" required=${!isGenerated}

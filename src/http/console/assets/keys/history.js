@@ -6,11 +6,13 @@ import { dateAndTime, size } from '../lib/format.js';
 import { link, queryOf } from '../lib/route.js';
 import { html, useEffect, useMemo, useResource, useState, useStore } from '../lib/view.js';
 import { Badge, Button, Card, Empty, Loaded, Notice } from '../lib/widgets.js';
+import { isLock } from './store.js';
 import { asText, Value } from './value.js';
 
 /**
  * @typedef {object} Recorded A value in a change.
  * @property {number} [size]
+ * @property {string} [content_type]
  * @property {string} [expires_at]
  *
  * @typedef {object} Change The fields of the API that are shown, and the position among the changes that were read.
@@ -126,10 +128,12 @@ function Changes({ history: { changes, count, more }, prefix, onMore }) {
 function ChangeRow({ change, heading, previous }) {
   const { time, revision, caller } = change;
   const kind = change.touched ? 'touch' : change.kind;
+  const { content_type } = change.kind === 'put' ? change : (change.previous ?? {});
   return html`
     <li>
       <div class="actions">
         <${Badge} tone=${TONES[kind]}>${kind}<//>
+        ${isLock({ content_type, revision }) && html`<${Badge} tone="info">Lock<//>`}
         ${heading}
         <time datetime=${time} title=${time}>${dateAndTime(time)}</time>
         ${caller && html`<b>${toDisplay(fromText(caller))}</b>`}

@@ -248,14 +248,15 @@ function Entries({ entries, hasMore, plan, skipped, isRestricted, view, query, s
   const hidden = isRestricted ? 0 : parentOf(prefix).length;
   return html`
     <ul class="entries" onKeyDown=${moveFocus}>
-      ${entries.map(({ key, isFolder, size: bytes, siblings }) => html`
+      ${entries.map(({ key, isFolder, isLock, size: bytes, siblings }) => html`
         <li key=${key}>
           <a href=${link('keys', isFolder ? { ...view, prefix: key } : { ...view, key })} title=${toDisplay(key)}
             aria-current=${!isFolder && key === selected ? 'true' : undefined}>
             <${Icon} name=${isFolder ? 'folder' : 'file'} />
             <span class="mono">${toDisplay(key.slice(hidden) || key)}</span>
             ${siblings > 1 && html`<${Badge} tone="warning">${siblings} siblings<//>`}
-            ${!isFolder && html`<small>${size(bytes)}</small>`}
+            ${isLock && html`<${Badge} tone="info">Lock<//>`}
+            ${!isFolder && !isLock && html`<small>${size(bytes)}</small>`}
           </a>
         </li>`)}
     </ul>

@@ -21,6 +21,9 @@ const MAX_PAGE_REQUESTS = 20;
 /** Browsers remove these two keys from a path, however they are escaped. */
 export const fitsInPath = (key) => key !== '.' && key !== '..';
 
+/** Returns whether an item of a listing, or a value with its `revision`, is a lock. An eventual key can have its type too. */
+export const isLock = ({ content_type, revision }) => Boolean(revision) && content_type === LOCK_TYPE;
+
 const pathOf = (key, parameters = {}) => `kv/${toPercent(key)}${queryOf(parameters)}`;
 
 /**
@@ -38,6 +41,8 @@ export async function readKey(key) {
   const isStrong = response.headers.get('Dunlin-Consistency') === 'strong';
   const isCounter = response.headers.get('Dunlin-Type') === 'counter';
   const revision = response.headers.get('Dunlin-Revision');
+  // The queue of a lock can be read, but is in no listing.
+  if (siblings.some((sibling) => isLock({ ...sibling, revision }))) return readListed(key);
   const entry = { key, context, revision, isStrong, isCounter, siblings: siblings.map(withBytes) };
   return truncated ? withAllContexts(entry) : entry;
 }
@@ -50,8 +55,8 @@ async function readListed(key) {
   const item = items.find((candidate) => fromField(candidate, 'key') === key);
   const siblings = item ? (item.versions ?? [{ ...item, context: undefined }]) : [];
   const isStrong = Boolean(item?.revision);
-  const isLock = isStrong && item.content_type === LOCK_TYPE;
-  return { key, context: item?.context, revision: item?.revision, isStrong, isLock, siblings: siblings.map(withBytes) };
+  const { context, revision } = item ?? {};
+  return { key, context, revision, isStrong, isLock: isLock(item ?? {}), siblings: siblings.map(withBytes) };
 }
 
 /** The context of a truncated response covers only the included values, so a write with it would keep the others. */
@@ -240,7 +245,7 @@ export async function listKeys(query, pages, delimiter) {
   let page;
   for await (page of pagesOf(query, { limit: PAGE_KEYS, delimiter })) {
     const { items, prefixes = [], prefixes_b64 = [] } = page;
-    for (const item of items) entries.push({ ...item, key: fromField(item, 'key') });
+    for (const item of items) entries.push({ ...item, key: fromField(item, 'key'), isLock: isLock(item) });
     for (const key of [...prefixes.map(fromText), ...prefixes_b64.map(atob)]) entries.push({ key, isFolder: true });
     sent++;
     skipped += page.skipped ?? 0;

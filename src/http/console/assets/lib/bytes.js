@@ -63,4 +63,4 @@ export function fromTypedPrefix(text) {
   return fromDisplay(text);
 }
 
-export const toTypedPrefix = (bytes) => toDisplay(bytes).replace(/^\/|\*/g, (character) => `\\x${hex(character)}`);
+export const toTypedPrefix = (bytes) => toDisplay(bytes).replace(/^[/ ]| $|\*/g, (character) => `\\x${hex(character)}`);

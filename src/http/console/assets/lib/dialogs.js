@@ -35,9 +35,14 @@ export function Overlays() {
     <div class="toast" aria-live="polite">${shown && html`<${Notice} tone=${shown.tone}>${shown.text}<//>`}</div>`;
 }
 
+const areEqual = (some, others) => some.length === others.length && some.every((each, index) => each === others[index]);
+
 /**
- * A modal form. `onSubmit` receives the fields by name. The dialog closes when it succeeds, and shows the error when it
- * throws. Without `onSubmit`, the dialog can only be closed.
+ * A modal form. `onSubmit` receives the fields by name, as they are and as they were at first. The dialog closes when it
+ * succeeds, and shows the error when it throws. Without `onSubmit`, the dialog can only be closed.
+ *
+ * With `isEdit`, the fields start with something that is stored. Submitting them unchanged only closes the dialog,
+ * because a form cannot show every stored value exactly.
  *
  * A request that was sent cannot be taken back, so Cancel is disabled while `onSubmit` runs. If closing the dialog does
  * stop the work, pass a `stopLabel` to replace Cancel.
@@ -45,19 +50,25 @@ export function Overlays() {
  * With an `overrideLabel`, only a separate button with that label submits. A repeated click or key press, which was
  * meant for the previous attempt, then does nothing.
  */
-export function Dialog({ title, action, kind = 'primary', size = '', stopLabel, overrideLabel, onSubmit, children }) {
+export function Dialog({ title, action, kind = 'primary', size = '', isEdit, stopLabel, overrideLabel, onSubmit, children }) {
   const element = useRef();
   const isModified = useRef(false);
   const [{ id }] = useState(current.value);
   const [{ isBusy, error }, setState] = useState({});
-  useLayoutEffect(() => element.current.showModal(), []);
+  const initial = useRef();
+  useLayoutEffect(() => {
+    initial.current = [...new FormData(element.current.querySelector('form'))];
+    element.current.showModal();
+  }, []);
   const isLocked = Boolean(isBusy && !stopLabel);
 
   async function run(form) {
     if (isBusy || !onSubmit) return;
     setState({ isBusy: true });
     try {
-      await onSubmit(Object.fromEntries(new FormData(form)));
+      const fields = [...new FormData(form)];
+      if (isEdit && areEqual(fields.flat(), initial.current.flat())) toast('Nothing has changed', 'info');
+      else await onSubmit(Object.fromEntries(fields), Object.fromEntries(initial.current));
       element.current?.close();
     } catch (failure) {
       if (element.current) setState({ error: failure });
