@@ -38,7 +38,7 @@ fn kept_expiry_is_not_that_of_a_value_which_reads_hide() {
     let absent = node.send(Request::get(b"k")).context().unwrap().to_owned();
     send(&node, Request::put(b"k", "permanent").context(&absent));
     send(&node, Request::put(b"k", "newest").context(&absent).query("ttl", "1h"));
-    set_namespace(&node, "k", r#"{"conflicts":"newest"}"#);
+    set_namespace(&node, "k?force=true", r#"{"conflicts":"newest"}"#);
     let expiry = || node.send(Request::get(b"k")).header("dunlin-expires-at").unwrap().to_owned();
     let before = expiry();
     send(&node, Request::put(b"k", "kept").keep_ttl());

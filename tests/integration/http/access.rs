@@ -477,7 +477,7 @@ fn namespace_settings_apply_on_other_nodes() {
     let rules =
         [["newest/", "--conflicts", "newest"], ["beside/", "--blind-writes", "sibling"], ["brief/", "--ttl", "1s"]];
     for rule in rules {
-        let (done, _, stderr) = dunlin(configured, "", &[&["namespace", "set"][..], &rule].concat());
+        let (done, _, stderr) = dunlin(configured, "", &[&["namespace", "set", "--force"][..], &rule].concat());
         assert!(done, "{stderr}");
     }
 

@@ -121,7 +121,7 @@ fn restore_point_has_the_siblings_that_a_new_conflict_policy_shows() {
     for value in ["milk", "eggs"] {
         send(&node, Request::put(b"cart/1", value));
     }
-    set_namespace(&node, "cart/", r#"{"conflicts":"newest"}"#);
+    set_namespace(&node, "cart/?force=true", r#"{"conflicts":"newest"}"#);
     // The next restore point reads the keys again that were written just before the last one.
     for _ in 0..2 {
         add_restore_point(&node, &directory);
