@@ -70,7 +70,9 @@ class Document:
         """Returns a value of `schema`. A later release has a further field in each object, and value in each enum."""
         schema = self.resolved(schema)
         if variants := schema.get("oneOf") or schema.get("anyOf"):
-            return self.sample(next(each for each in variants if each.get("type") != "null"), is_full, is_later)
+            variants = [each for each in variants if each.get("type") != "null"]
+            # The last variant of an argument is text or a list, which Calls.java cannot mistake for another one.
+            return self.sample(variants[0 if is_later else -1], is_full, is_later)
         if values := schema.get("enum") or schema.get("x-extensible-enum"):
             return LATER if is_later else values[0]
         kind = schema.get("type", "string")
@@ -102,9 +104,23 @@ def as_text(value: Any) -> str:
 
 
 def encoded(content: dict[str, Any] | None) -> bytes:
-    if content is None:
+    # The generated clients cannot read events, as the guide states, so the stream of a watch ends at once.
+    if content is None or content["type"] == "text/event-stream":
         return b""
     return (json.dumps(content["value"]) if "json" in content["type"] else content["value"]).encode()
+
+
+def parsed_body(media_type: str, text: str) -> tuple[str, Any] | None:
+    """Removes the differences that a node ignores: Go's `null`, Java's empty maps, and Python's name of UTC."""
+    if text.strip() in ("", "null"):
+        return None
+    if "json" not in media_type:
+        return media_type, text
+
+    def without_empty_maps(fields: dict[str, Any]) -> dict[str, Any]:
+        return {name: value for name, value in fields.items() if value != {}}
+
+    return media_type, json.loads(text.replace("+00:00", "Z"), object_hook=without_empty_maps)
 
 
 def expected_request(call: Call) -> dict[str, Any]:
@@ -113,23 +129,20 @@ def expected_request(call: Call) -> dict[str, Any]:
         "path": [part.format(**call.arguments("path")) for part in call.path.split("/")],
         "query": sorted((name, as_text(value)) for name, value in call.arguments("query").items()),
         "headers": {name: [as_text(value)] for name, value in call.arguments("header").items()},
-        "body": call.body and (call.body["type"], call.body["value"]),
+        "body": call.body and parsed_body(call.body["type"], encoded(call.body).decode()),
     }
 
 
 def received_request(call: Call, request: BaseHTTPRequestHandler) -> dict[str, Any]:
     url = urlsplit(request.path)
     names = [each["name"] for each in call.operation["parameters"] if each["in"] == "header"]
-    media_type = request.headers.get_content_type()
     text = request.rfile.read(int(request.headers.get("Content-Length", 0))).decode()
-    value = json.loads(text) if text and "json" in media_type else text
     return {
         "method": request.command,
         "path": [unquote(part) for part in url.path.split("/")],
         "query": sorted(parse_qsl(url.query, keep_blank_values=True)),
         "headers": {name: request.headers.get_all(name) for name in names if name in request.headers},
-        # A node takes the `null` of the Go client as no body.
-        "body": (media_type, value) if text and value is not None else None,
+        "body": parsed_body(request.headers.get_content_type(), text),
     }
 
 

@@ -1,7 +1,7 @@
 """Clients that are generated from /openapi.json as the guide describes.
 
-In `generated`, each main program uses a real node: it puts, gets, patches and deletes a value, uses a condition, a batch,
-a transaction and a lock, and reads an error. The other programs call every operation, as operations.py describes.
+In `generated`, each main program uses a real node: it puts, gets, patches and deletes a value, uses a condition, a
+batch, a transaction and a lock, and reads an error. The other programs call every operation: see operations.py.
 """
 
 from __future__ import annotations
@@ -73,7 +73,9 @@ def check_calls(directory: Path, *command: str | Path, by_position: bool = False
 
 def typescript_call(call: Call) -> str:
     """Returns source text, because the generated client consists of types, which only the compiler can check."""
-    options = {"params": {place: call.arguments(place) for place in ("path", "query", "header") if call.arguments(place)}}
+    options = {
+        "params": {place: call.arguments(place) for place in ("path", "query", "header") if call.arguments(place)}
+    }
     serializer = ""
     if call.body:
         options |= {"body": call.body["value"], "headers": {"Content-Type": call.body["type"]}}
@@ -81,7 +83,7 @@ def typescript_call(call: Call) -> str:
     if call.response and "json" not in call.response["type"]:
         options["parseAs"] = "text"
     result = f'await api.{call.method}("{call.path}", {json.dumps(options)[:-1]}{serializer}}})'
-    return f'report({result});'
+    return f"report({result});"
 
 
 def test_go(url: str, tmp_path: Path) -> None:

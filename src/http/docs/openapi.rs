@@ -364,7 +364,8 @@ fn add_references<'a>(document: &'a Value, value: &'a Value, paths: &mut BTreeSe
     }
 }
 
-/// Allows further fields in every object schema under `value`, and further values in every enum.
+/// Allows further fields in every object schema under `value`, and further values in every enum. The variants of a union
+/// may then overlap.
 fn open(document: &Value, value: &mut Value) {
     let values = referenced(document, value).map_or(&*value, |(_, target)| target).get("enum").cloned();
     if let Some(values) = values
@@ -372,6 +373,14 @@ fn open(document: &Value, value: &mut Value) {
     {
         fields.retain(|name, _| name != "$ref" && name != "enum");
         fields.extend([("type".into(), json!("string")), ("x-extensible-enum".into(), values)]);
+    }
+    // A generated Java client would find that a number matches both a number and a string, and refuse it.
+    if let Value::Object(fields) = value
+        && let Some(Value::Array(variants)) = fields.get("oneOf")
+        && !variants.contains(&json!({"type": "null"}))
+        && let Some(variants) = fields.remove("oneOf")
+    {
+        fields.insert("anyOf".into(), variants);
     }
     if value.get("additionalProperties") == Some(&json!(false)) {
         // This is the default, but the Go generator would refuse unknown fields.

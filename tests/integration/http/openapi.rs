@@ -86,7 +86,7 @@ fn violations(document: &Value, schema: &Value, value: &Value, at: &str) -> Vec<
     if let Some(reference) = schema["$ref"].as_str() {
         return violations(document, document.pointer(&reference[1..]).unwrap(), value, at);
     }
-    if let Some(variants) = schema["oneOf"].as_array() {
+    if let Some(variants) = schema["oneOf"].as_array().or(schema["anyOf"].as_array()) {
         let matching = variants.iter().filter(|variant| violations(document, variant, value, at).is_empty()).count();
         return if matching == 1 { Vec::new() } else { vec![format!("{at}: {value} matches {matching} of {schema}")] };
     }
