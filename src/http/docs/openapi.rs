@@ -135,7 +135,10 @@ fn operation(route: &Route, routes: &[Route], shared: &mut Shared) -> Value {
         if content.remove("*/*").is_some() {
             content.insert(OCTET_STREAM.into(), json!({"schema": binary(), "example": "hello"}));
         }
-        content.values_mut().filter_map(|body| body.get_mut("schema")).for_each(remove_null);
+        for schema in content.values_mut().filter_map(|body| body.get_mut("schema")) {
+            remove_null(schema);
+            tighten(schema);
+        }
     }
     if route.operation.tags.is_none() {
         // Only `routes!` adds the tag, and the operations that bypass the router are all key-value operations.
