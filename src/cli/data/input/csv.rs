@@ -21,6 +21,8 @@ pub(super) struct CsvRows<R> {
     /// Whether `parser` removes quotes.
     has_quoting: bool,
     has_removed_quotes: bool,
+    /// Whether a row may have had escapes, so that a later line can be its rest.
+    may_have_escapes: bool,
     /// The line of `last_byte`.
     line: usize,
     last_byte: u8,
@@ -83,6 +85,7 @@ impl<R: BufRead> CsvRows<R> {
             dialect,
             has_quoting,
             has_removed_quotes: false,
+            may_have_escapes: false,
             line: 0,
             last_byte: b'\n',
             trims: true,
@@ -108,8 +111,10 @@ impl<R: BufRead> CsvRows<R> {
         if signs.has_literal_backslash || !row.source.contains(&b'\\') {
             return Ok(false);
         }
-        signs.has_literal_backslash = !self.dialect.has_only_escapes(signs, &row.source);
-        Ok(!signs.has_literal_backslash && !self.ends_field_with_literal_backslash(row)?)
+        signs.has_literal_backslash = !self.dialect.has_only_escapes(signs, &row.source)
+            || (!self.may_have_escapes && self.ends_field_with_literal_backslash(row)?);
+        self.may_have_escapes = !signs.has_literal_backslash;
+        Ok(self.may_have_escapes)
     }
 
     /// Records what the quotes of `row` show, and returns whether the parser may have misread them or earlier ones.

@@ -607,7 +607,7 @@ fn backslash_at_the_end_of_a_field_is_kept_unless_it_can_be_an_escape() {
         let check = |input: &str, expected: &[&str]| check("--key {id}", input.replace(',', delimiter), expected);
         check("id,a\n1,D:\\\n\n", &[folder]);
         check("id,a\r\n1,D:\\\r\n2,E:\\\r\n3,x", &[folder, "line 3: 2 = ", "line 4: 3 = "]);
-        check("id,a,b\n1,D:\\,x\n", &[folder]);
+        check("id,a,b\n1,D:\\,x\n2,\\\\,y", &[folder, "line 3: 2 = "]);
     }
     check("--key {id}", "id,a\n1,\"D:\\\"\n", &[folder]);
     for rest in ["\nb", "\nb\\,c", "\n\n2,b", ",b"] {
