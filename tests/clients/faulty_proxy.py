@@ -6,7 +6,6 @@ import json
 import re
 import socket
 import threading
-import time
 from collections.abc import Callable
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -79,6 +78,8 @@ class Node:
         self.received = []
         # Returns the delay of the next piece of a request or response, in seconds.
         self.delay = None
+        # How often the node itself has been late or has refused a request, as on a busy machine.
+        self.overloads = 0
 
     async def heal(self):
         self._running.set()
@@ -105,6 +106,9 @@ class Node:
             asyncio.get_running_loop().call_later(trap.seconds, self._running.set)
         await self._running.wait()
 
+    def _count_overload(self):
+        self.overloads += 1
+
     def _accept(self):
         self.received.append(bytearray())
         return asyncio.StreamReaderProtocol(RecordingReader(self.received[-1]), self._serve)
@@ -117,7 +121,7 @@ class Node:
             return
         transports = {to_client.transport, to_node.transport}
         self._transports |= transports
-        network, traps, request, forwarded_at = self._network, [], bytearray(), []
+        network, traps, request, timers = self._network, [], bytearray(), []
 
         async def on_request(data):
             if REQUEST.match(data):
@@ -136,11 +140,12 @@ class Node:
                     network.trap = None
                     if traps[0].when == "before":
                         await self._spring(traps.pop())
-            forwarded_at[:] = [time.monotonic()]
+            if not timers:
+                timers.append(asyncio.get_running_loop().call_later(LATE_SECONDS, self._count_overload))
 
         async def on_response(data):
-            is_late = bool(forwarded_at) and time.monotonic() - forwarded_at.pop() > LATE_SECONDS
-            network.overloads += is_late or bool(OVERLOAD.search(data))
+            if OVERLOAD.search(data):
+                self._count_overload()
             if traps:
                 await asyncio.to_thread(traps[0].action)
                 await self._spring(traps.pop())
@@ -148,6 +153,8 @@ class Node:
         async def copy(reader, writer, inspect):
             with suppress(ConnectionError):
                 while self._server and (data := await reader.read(1 << 16)):
+                    if reader is from_node and timers:
+                        timers.pop().cancel()
                     if self.delay:
                         await asyncio.sleep(self.delay())
                     await self._running.wait()
@@ -159,19 +166,19 @@ class Node:
 
         await asyncio.gather(copy(from_client, to_node, on_request), copy(from_node, to_client, on_response))
         self._transports -= transports
+        if timers:
+            timers.pop().cancel()
 
 
 class Network:
     """`trap` is the `Trap` that waits for a write, if any. `requests` has the head of each request.
 
-    `marked` is the first node that gets a request which matches the step `mark`. `overloads` counts the
-    responses that show a node itself to be overloaded, as on a busy machine.
+    `marked` is the first node that gets a request which matches the step `mark`.
     """
 
     def __init__(self, loop, urls):
         self._loop, self.trap, self.requests = loop, None, []
         self.mark = self.marked = None
-        self.overloads = 0
         self.nodes = [Node(self, url) for url in urls]
         self.urls = [node.url for node in self.nodes]
 

@@ -117,9 +117,8 @@ class Runner:
         if after_ms:
             await done((asyncio.sleep if IS_ASYNC else time.sleep)(after_ms / 1000))
         if own_loop and IS_ASYNC:
-            run = asyncio.run if own_loop == "run" else run_and_close
             with ThreadPoolExecutor(1) as thread:
-                return await asyncio.wrap_future(thread.submit(run, self.call(**fields)))
+                return await asyncio.wrap_future(thread.submit(run_in_loop, self.call(**fields), own_loop))
         times = {"started": next(CLOCK)}
         return {**await self.result(times, **fields), **times, "ended": next(CLOCK)}
 
@@ -144,13 +143,16 @@ class Runner:
             return {"error": "unexpected", "message": traceback.format_exc()}
 
 
-def run_and_close(coroutine):
-    """Unlike `asyncio.run`, this neither cancels the remaining tasks nor closes the generators."""
+def run_in_loop(coroutine, ending):
+    """Only `asyncio.run` cancels the remaining tasks and closes the generators."""
+    if ending == "run":
+        return asyncio.run(coroutine)
     loop = asyncio.new_event_loop()
     try:
         return loop.run_until_complete(coroutine)
     finally:
-        loop.close()
+        if ending == "closed":
+            loop.close()
 
 
 def run_blocking(runner, call):

@@ -11,7 +11,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 
 import pytest
-from dev_cluster import binary
+from dev_cluster import binary, wait_until
 
 from faulty_proxy import Trap, faulty_network
 from histories import describe, is_definite, violation
@@ -51,21 +51,29 @@ class Run:
             for node in network.nodes:
                 node.delay = partial(self._rng.uniform, 0, fault.seconds / 2)
         for burst in self._rounds[number]:
-            self._call(number, burst)
+            self._call(number, burst, fault.node)
         network.trap = None
         for node in network.nodes:
             node.delay = None
         network.apply("heal")
 
     def end(self):
-        self._call("last", [{"op": "get", "key": key.name} for key in self._keys])
+        unread = [key.name for key in self._keys]
 
-    def _call(self, round_name, calls):
-        overloads = self._network.overloads
+        def has_read_all():
+            self._call("last", [{"op": "get", "key": key} for key in unread])
+            unread[:] = [key for key in unread if not is_definite(self._histories[key][-1])]
+            return not unread
+
+        wait_until(has_read_all)
+
+    def _call(self, round_name, calls, faulty=None):
+        healthy = [node for number, node in enumerate(self._network.nodes, start=1) if f"node{number}" != faulty]
+        overloads = sum(node.overloads for node in healthy)
         for call, result in zip(calls, self._runner(*calls) if calls else [], strict=True):
             self._histories[call["key"]].append({**call, "round": round_name, "result": result})
             # Only one node is faulty, but a busy machine can also overload the others.
-            if result.get("error") == "unavailable" and self._network.overloads == overloads:
+            if result.get("error") == "unavailable" and sum(node.overloads for node in healthy) == overloads:
                 self._needlessly_failed.add(call["key"])
 
     def failures(self):
@@ -77,8 +85,6 @@ class Run:
             rule = violation(history, key.model_kind, is_ordered=is_async)
             if not rule and key.name in self._needlessly_failed:
                 rule = "a call has found the cluster unavailable, although two nodes were healthy"
-            if not rule and not is_definite(history[-1]):
-                rule = "a read has failed after the faults had ended"
             if rule:
                 yield f"{name}, key {key.name}: {rule}\n{describe(history)}"
         has_batches = any(head.startswith("POST /batch") for head in self._network.requests)

@@ -26,7 +26,8 @@ OVERLAPPING_CALLS = 40
 def connected(cluster, client):
     with faulty_network(cluster.urls) as network, start_runner(client) as runner:
         runner.connect(network.urls)
-        runner.value("put", key=uuid.uuid4().hex, value="v")
+        # The first write also asks which keys are strong.
+        wait_until(lambda: "value" in runner({"op": "put", "key": uuid.uuid4().hex, "value": "v"})[0])
         yield runner, network
 
 
@@ -40,7 +41,7 @@ def keys_sent_to(nodes, prefix):
 
 def unless_overloaded(network, failures):
     """A client is right to leave a node that times out, so a test proves nothing if its healthy nodes do."""
-    if failures and network.overloads:
+    if failures and any(node.overloads for node in network.nodes):
         warnings.warn(f"the machine is too busy to check this: {failures[0]}", stacklevel=1)
         return []
     return failures
@@ -81,9 +82,8 @@ def repeats_at_busy_nodes(cluster, client):
             node.delay = lambda: 0.2
         failures = [f"{client}: a read has failed: {result}" for result in runner(*calls) if "error" in result]
         sent = len(keys_sent_to(network.nodes, prefix))
-    print(f"{client}: {len(calls)} reads were sent {sent} times")
-    # A client cannot know that all nodes are slow before the first of them has responded.
-    if not len(calls) <= sent <= len(calls) + MAX_IN_FLIGHT:
+    # A few repeats tell a client whether a key is slow or the node is.
+    if not len(calls) <= sent <= 1.1 * len(calls):
         failures.append(f"{client}: {len(calls)} reads were sent {sent} times")
     return unless_overloaded(network, failures)
 
@@ -92,8 +92,7 @@ def test_reads_are_not_repeated_while_all_nodes_are_busy(cluster):
     report(in_parallel(partial(repeats_at_busy_nodes, cluster), COMMANDS))
 
 
-@pytest.mark.parametrize("client", COMMANDS)
-def test_consecutive_reads_and_increments_of_a_key_overlap(cluster, client):
+def check_overlap(cluster, client):
     def sends_all_unanswered(op):
         key = uuid.uuid4().hex
         calls = [{"op": op, "key": key}] * OVERLAPPING_CALLS
@@ -106,5 +105,9 @@ def test_consecutive_reads_and_increments_of_a_key_overlap(cluster, client):
         return [result["value"] for result in results.result()]
 
     with connected(cluster, client) as (runner, network), ThreadPoolExecutor(1) as background:
-        assert sends_all_unanswered("get") == [None] * OVERLAPPING_CALLS
-        assert sorted(sends_all_unanswered("increment")) == list(range(1, OVERLAPPING_CALLS + 1))
+        assert sends_all_unanswered("get") == [None] * OVERLAPPING_CALLS, client
+        assert sorted(sends_all_unanswered("increment")) == list(range(1, OVERLAPPING_CALLS + 1)), client
+
+
+def test_consecutive_reads_and_increments_of_a_key_overlap(cluster):
+    in_parallel(partial(check_overlap, cluster), COMMANDS)

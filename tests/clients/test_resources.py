@@ -50,7 +50,7 @@ def run_cycle(runner, network, rng):
             fields |= {"own_client": client, "urls": network.urls}
         return call(rng.choice(["get", "put", "peek", "with_lock"]), own_loop=loop, **fields)
 
-    lives = itertools.product([None, "closed", "dropped"], [None, "run", "closed"])
+    lives = itertools.product([None, "closed", "dropped"], [None, "run", "closed", "dropped"])
     results = runner(*itertools.starmap(life, lives))
     served = [call(rng.choice(["get", "get", "get", "delete"]), KEY_BYTES) for _ in range(KEYS_PER_CYCLE // 2)]
     results += runner(*served)
