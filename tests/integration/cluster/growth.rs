@@ -320,7 +320,7 @@ fn check_return_to(earlier: Earlier) {
     first.wait_for_members(&["node1", "node2", "node3"]);
     apply(&first, &[]);
     expect(204, first.send(Request::put(b"key", "new")));
-    let token = succeeds(&["token", "create", "--role", "read", "--url", &first.url()]);
+    let token = succeeds(&["token", "create", "--role", "admin", "--url", &first.url()]);
     drop(first);
     if earlier == Earlier::Backup {
         succeeds(&["restore", &saved, "--to", &data, "--force"]);
