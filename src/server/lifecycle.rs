@@ -83,7 +83,6 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     let layouts = LayoutReplicator::new(identity.node, LayoutTimings::default(), layouts, entropy());
     let view = initial_view(&identity, &layouts);
     let (snapshots, cluster) = watch::channel(initial_snapshot(&view, &identity, NodeSettings::load(&settings)?));
-    let transport = Arc::new(transport);
     let metrics = Arc::new(Metrics::new());
     let (control, inbox) = control_channel();
     write_admin_token(&settings, &admin)?;
@@ -476,7 +475,7 @@ fn bind_transport(
     tls: &TlsFiles,
     boot_id: u64,
     sharding: Sharding,
-) -> Result<(Transport, Vec<mpsc::Receiver<Received>>), ServeError> {
+) -> Result<(Arc<Transport>, Vec<mpsc::Receiver<Received>>), ServeError> {
     let config = TransportConfig {
         node: identity.node,
         cluster: identity.layout.cluster,
@@ -489,19 +488,19 @@ fn bind_transport(
         max_frame_bytes: max_frame_bytes(MAX_INLINE_VALUE_BYTES),
     };
     let bound = Transport::bind(config, sharding);
-    let bound = bound.map_err(|error| error.of_listener("peer_address"))?;
+    let (transport, received) = bound.map_err(|error| error.of_listener("peer_address"))?;
     // Use the layout's addresses until gossip arrives. Otherwise responses to a peer's first requests would be dropped.
     for node in &identity.layout.nodes {
-        bound.0.set_name(node.id, &node.name);
-        bound.0.set_address(node.id, node.address.clone());
+        transport.set_name(node.id, &node.name);
+        transport.set_address(node.id, node.address.clone());
     }
     // A copy of a single-node cluster is an independent cluster, and may run next to the original.
     if let Some(own) = identity.layout.node(identity.node)
         && identity.layout.nodes.len() > 1
     {
-        bound.0.look_for_duplicate(own.address.clone());
+        transport.look_for_duplicate(own.address.clone());
     }
-    Ok(bound)
+    Ok((Arc::new(transport), received))
 }
 
 fn own_identity(
