@@ -15,8 +15,10 @@ await direct.set("large", new Uint8Array(900_000));
 
 async function use(db) {
   const watch = () => db.watch("order").then((watch) => watch.return());
+  // The first use of `Headers` loads the undici in Node.js.
+  const set = () => db.set("a", [...new Headers()]);
   const download = async () => assert.equal((await buffer(await db.getStream("large"))).length, 900_000);
-  for (const call of [() => db.get("a"), watch, () => new Headers() && db.set("a", 1), download, () => db.delete("a")]) {
+  for (const call of [() => db.get("a"), watch, set, download, () => db.delete("a")]) {
     const before = requests;
     await call();
     assert.ok(requests > before, `${call} has bypassed the dispatcher`);

@@ -80,7 +80,7 @@ def node() -> Iterator[str]:
 
 @pytest.fixture
 def urls(node: str) -> Iterator[str]:
-    """The proxy loses the response to a write of `order`, once another client has changed that key. It passes repeats."""
+    """The proxy loses the response to a write of `order`, and changes that key. It passes repeats."""
     seen: list[object] = []
 
     class Proxy(BaseHTTPRequestHandler):

@@ -49,7 +49,7 @@ interface Batch {
   /** The calls that have not ended. */
   unfinished: number;
   /** The result for each key. A call without one is sent alone. */
-  results: Promise<Map<string, Result>>;
+  results: Promise<Map<string, Result> | undefined>;
   leave(): void;
   timer?: ReturnType<typeof setTimeout>;
   request?: AbortController;
@@ -76,10 +76,11 @@ export class Combiner {
     const batch = (this.#open ??= this.#begin());
     batch.calls.push(call);
     batch.unfinished += 1;
+    const isShared = batch.keys.has(call.key);
     if (batch.keys.add(call.key).size === BATCH_CONCURRENCY) this.#flush();
     try {
-      const result = (await abortable(batch.results, call.attempt.signal)).get(call.key);
-      return (result && call.read(result)) ?? (await call.sendAlone());
+      const result = (await abortable(batch.results, call.attempt.signal))?.get(call.key);
+      return (result && call.read(isShared ? copyOf(result) : result)) ?? (await call.sendAlone());
     } finally {
       if (--batch.unfinished === 0) {
         batch.request?.abort();
@@ -91,7 +92,9 @@ export class Combiner {
 
   #begin(): Batch {
     let leave!: () => void;
-    const results = new Promise<void>((resolve) => (leave = resolve)).then(() => this.#run(batch));
+    const results = new Promise<void>((resolve) => (leave = resolve)).then(() =>
+      batch.calls.length > 1 ? this.#run(batch) : undefined,
+    );
     const batch: Batch = { calls: [], keys: new Set(), unfinished: 0, results, leave };
     const flush = (): void => void (this.#open === batch && this.#flush());
     if (this.#inFlight < MAX_IN_FLIGHT) void Promise.resolve().then(flush);
@@ -108,7 +111,6 @@ export class Combiner {
   }
 
   async #run(batch: Batch): Promise<Map<string, Result>> {
-    if (batch.calls.length === 1) return new Map();
     const url = this.nodes.current;
     for (const { attempt } of batch.calls) attempt.url = url;
     if (this.kind === "writes" && this.nodes.isSilent(url)) await this.nodes.probe(url);
@@ -148,4 +150,9 @@ export class Combiner {
       void sent.then(resolve, reject).finally(() => [clearInterval(timer), sample?.abort()]);
     });
   }
+}
+
+/** Each entry gets its own objects, which its caller may change. */
+function copyOf(result: Result): Result {
+  return { ...result, metadata: { ...result.metadata }, headers: { ...result.headers } };
 }

@@ -48,8 +48,9 @@ export class KeyOrder {
   ) {}
 
   readonly run: InOrder = (uses, call, signal) => {
+    if (this.inner.size === 0) return this.#take(uses, call, signal);
     // Where a call cannot be traced to its function, any call may come from the latest one.
-    const scopes = this.inner.size === 0 ? [] : TRACKS_AWAITS ? (enclosingScopes() as KeyOrder[]) : [...this.inner];
+    const scopes = TRACKS_AWAITS ? (enclosingScopes() as KeyOrder[]) : [...this.inner];
     const inner = scopes.filter((scope) => this.inner.has(scope)).at(-1);
     if (!inner) return this.#take(uses, call, signal);
     // Two functions could wait for each other's keys, so a call within one passes the turns that wait for any.
@@ -58,9 +59,10 @@ export class KeyOrder {
   };
 
   async #take<T>(uses: Uses, call: (callBack: CallBack) => Promise<T>, signal?: AbortSignal): Promise<T> {
-    const turns = Array.from(uses, ([key, use]) => this.#join(key, use));
+    const turns: Turn[] = [];
+    for (const [key, use] of uses) turns.push(this.#join(key, use));
     let failure: unknown;
-    const leave = (): void => turns.splice(0).forEach((turn) => this.#leave(turn, failure));
+    const leave = (): void => this.#leave(turns, failure);
     let start = turns.some((turn) => turn.start) ? Promise.all(turns.map((turn) => turn.start)) : undefined;
     try {
       if (start) {
@@ -120,11 +122,13 @@ export class KeyOrder {
     return turn;
   }
 
-  #leave(turn: Turn, failure: unknown): void {
-    if (--turn.calls > 0) return;
-    if (this.#last.get(turn.key) === turn) this.#last.delete(turn.key);
-    this.#clears.delete(turn);
-    turn.end?.(failure);
+  #leave(turns: Turn[], failure: unknown): void {
+    for (let turn = turns.pop(); turn; turn = turns.pop()) {
+      if (--turn.calls > 0) continue;
+      if (this.#last.get(turn.key) === turn) this.#last.delete(turn.key);
+      else this.#clears.delete(turn);
+      turn.end?.(failure);
+    }
   }
 }
 

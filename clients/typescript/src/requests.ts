@@ -1,12 +1,13 @@
 // The requests for one key, and their forms in a batch that concurrent calls share.
 
 import { readResults } from "./batch.js";
-import { batchRequest, MAX_COMBINED_BYTES, type Result } from "./combiner.js";
+import { MAX_COMBINED_BYTES, type Result } from "./combiner.js";
 import { errorOf } from "./errors.js";
 import { headersOf, type Attributes, type Conditions, type Repeatable } from "./options.js";
 import { needsNoKey, type Request, type Transport } from "./transport.js";
 import { base64Of, encode, pathOf, ttlOf, writtenOf, writtenOfResult, type Written } from "./values.js";
 
+const ANSWERS = [200, 404];
 const META = "dunlin-meta-";
 const STORED_HEADERS = ["cache-control", "content-disposition", "content-encoding", "content-language"];
 
@@ -16,19 +17,19 @@ type Write = Omit<Request<Written>, "combined">;
 export function readRequest(key: string, signal?: AbortSignal): Request<Result> {
   const operation = `{"op":"get","key":${JSON.stringify(key)}}`;
   return {
-    ...batchRequest([operation]),
+    method: "POST",
+    path: "/batch",
+    body: `{"ops":[${operation}]}`,
     effect: "none",
     signal,
     read: (reply) => readResults(reply, [{ op: "get", key }])[0],
-    combined: { key, operation: () => operation, read: ownResult },
+    // Alone, a read gets its whole error, or the value that did not fit into the batch.
+    combined: {
+      key,
+      operation: () => operation,
+      read: (result) => (ANSWERS.includes(result.status) ? result : undefined),
+    },
   };
-}
-
-/** Alone, a read gets its whole error, or the value that did not fit into the batch. */
-function ownResult(result: Result): Result | undefined {
-  if (result.status !== 200 && result.status !== 404) return undefined;
-  // Reads of one key share a result, but each caller may change its entry.
-  return { ...result, metadata: { ...result.metadata }, headers: { ...result.headers } };
 }
 
 export function writeRequest(method: string, key: string, options: Attributes & Conditions & Repeatable): Write {

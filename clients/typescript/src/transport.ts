@@ -266,8 +266,11 @@ export class Transport {
   }
 
   #combine<T>(attempt: Attempt, request: Request<T>, headers: HeaderMap, common: HeaderMap): Promise<T> {
+    const { key, operation, read } = request.combined!;
     return (request.effect === "none" ? this.#reads : this.#writes).send({
-      ...request.combined!,
+      key,
+      operation,
+      read,
       attempt,
       credentials: common.authorization,
       sendAlone: () => this.#sendAlone(attempt, request, headers),
@@ -298,7 +301,7 @@ export class Transport {
     };
     const headers = MAY_RESEND && effect === "write" ? withKey(common) : common;
     try {
-      return await this.#exchange(attempt, { ...batchRequest(operations), effect, read }, headers);
+      return await this.#exchange(attempt, { effect, read, ...batchRequest(operations) }, headers);
     } catch (error) {
       const { problem } = error as DunlinError;
       if (!needsNoKey(problem) && (error instanceof UnavailableError || (problem?.status ?? 0) >= 500)) throw error;

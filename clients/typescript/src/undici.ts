@@ -111,9 +111,12 @@ class Call implements Reply {
   }
 
   header(name: string): string | undefined {
-    const isName = (text: string | Buffer) => text.length === name.length && text.toString().toLowerCase() === name;
-    const index = this.#headers.findIndex((text, index) => index % 2 === 0 && isName(text));
-    return index < 0 ? undefined : this.#headers[index + 1].toString().trim();
+    for (let index = 0; index < this.#headers.length; index += 2) {
+      const found = this.#headers[index];
+      if (found.length !== name.length || found.toString().toLowerCase() !== name) continue;
+      return this.#headers[index + 1].toString().trim();
+    }
+    return undefined;
   }
 
   /** Is called just before the request is written. */
