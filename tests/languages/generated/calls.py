@@ -10,14 +10,14 @@ from enum import Enum
 from pathlib import Path
 
 from dunlin_client import Client
-from dunlin_client.types import File
+from dunlin_client.types import File, Unset
 
 
 def convert(kind, value):
     if isinstance(value, list) and typing.get_origin(kind) is list:
         return [convert(typing.get_args(kind)[0], item) for item in value]
-    if variants := typing.get_args(kind):
-        return convert(variants[0], value)
+    if variants := [each for each in typing.get_args(kind) if each is not Unset]:
+        return convert(variants[-1], value)
     if kind is File:
         return File(io.BytesIO(value.encode()))
     if hasattr(kind, "from_dict"):
