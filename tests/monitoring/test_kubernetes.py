@@ -148,7 +148,9 @@ def test_alerts_are_silent_until_two_nodes_fail_and_then_name_the_cause(deployme
         deployment.nodes[pod].kill()
     # The survivor refuses this token once its lease has ended. Later scrapes must still succeed.
     wait_until(lambda: deployment.run(admin, "token", "list").returncode != 0)
-    [scrapes] = deployment.query('count_values("count", count_over_time(dunlin_ready{instance="dunlin-0"}[1h]))', "count")
+    [scrapes] = deployment.query(
+        'count_values("count", count_over_time(dunlin_ready{instance="dunlin-0"}[1h]))', "count"
+    )
     wait_until(lambda: deployment.query(f"count_over_time(dunlin_ready[1h]) > {scrapes} + 1", "instance") == PODS[:1])
     wait_until(lambda: deployment.query('ALERTS{alertname="DunlinKeysUnavailable"}', "instance") == PODS[:1])
     assert deployment.query('ALERTS{alertname="DunlinNodeDown"}', "instance") == PODS[1:]
