@@ -16,6 +16,7 @@ mod cluster_map;
 mod combiner;
 mod connection;
 mod delete_prefix;
+mod held_locks;
 mod identity;
 mod key_order;
 mod large;

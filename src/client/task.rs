@@ -19,8 +19,5 @@ pub(super) async fn join_or_abort<T>(task: JoinHandle<T>) -> Result<T, RequestEr
 
 /// Returns the output of `task`, which continues if this future is dropped.
 pub(super) async fn join<T>(task: JoinHandle<T>) -> Result<T, RequestError> {
-    task.await.map_err(|error| match error.try_into_panic() {
-        Ok(panic) => std::panic::resume_unwind(panic),
-        Err(_) => RequestError::OutcomeUnknown("the Tokio runtime has shut down".into()),
-    })
+    task.await.map_err(|error| RequestError::OutcomeUnknown(format!("the call has ended without a result: {error}")))
 }

@@ -1,7 +1,7 @@
 //! A lock with a lease, on a strong key.
 
-use super::held_locks::{Caller, HeldLock};
 use super::lease::{Holder, Lease};
+use crate::held_locks::{Caller, HeldLock};
 use crate::{Cluster, RequestError};
 use std::time::Duration;
 use tokio::sync::watch;

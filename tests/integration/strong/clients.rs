@@ -21,8 +21,8 @@ fn clients_and_commands_use_transactions_and_locks() {
     runtime().block_on(check_reruns(nodes[0].url()));
     runtime().block_on(check_second_acquisition(nodes[0].url()));
     check_updates(&nodes[0]);
-    check_lock(&nodes[1]);
     check_nested_locks(&nodes[1]);
+    check_lock(&nodes[1]);
     check_waiter_order(&nodes[1]);
     check_process_tree(&nodes[1]);
     check_shell(&nodes[2]);

@@ -6,18 +6,21 @@ import io
 import json
 import sys
 import typing
+from contextlib import suppress
 from enum import Enum
 from pathlib import Path
 
 from dunlin_client import Client
-from dunlin_client.types import File, Unset
+from dunlin_client.types import File
 
 
 def convert(kind, value):
     if isinstance(value, list) and typing.get_origin(kind) is list:
         return [convert(typing.get_args(kind)[0], item) for item in value]
-    if variants := [each for each in typing.get_args(kind) if each is not Unset]:
-        return convert(variants[-1], value)
+    for variant in typing.get_args(kind):
+        # A variant with another tag refuses the value.
+        with suppress(ValueError):
+            return convert(variant, value)
     if kind is File:
         return File(io.BytesIO(value.encode()))
     if hasattr(kind, "from_dict"):

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 /// The latest holder of each key, with the [deadline](super::Lock::deadline) of its lock. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct HeldLocks(Arc<Mutex<Holders>>);
+pub(super) struct HeldLocks(Arc<Mutex<Holders>>);
 
 type Holders = BTreeMap<Vec<u8>, (Caller, watch::Receiver<Instant>)>;
 
