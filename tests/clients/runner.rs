@@ -170,6 +170,9 @@ fn number(siblings: &[Sibling]) -> i64 {
 
 /// Returns the resident bytes, because counting the allocated ones would need an `unsafe` allocator.
 fn memory() -> Result<u64, Box<dyn Error>> {
+    if !cfg!(target_os = "linux") {
+        return Err("the runner measures its memory only on Linux".into());
+    }
     let status = std::fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).ok_or("the status has no RssAnon")?;
     Ok(line.trim_end_matches("kB").trim().parse::<u64>()? << 10)
