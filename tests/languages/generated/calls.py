@@ -19,7 +19,7 @@ def convert(kind, value):
         return [convert(typing.get_args(kind)[0], item) for item in value]
     for variant in typing.get_args(kind):
         # A variant with another tag refuses the value.
-        with suppress(ValueError):
+        with suppress(KeyError, ValueError):
             return convert(variant, value)
     if kind is File:
         return File(io.BytesIO(value.encode()))
