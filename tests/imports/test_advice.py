@@ -63,6 +63,11 @@ def importer(node, tmp_path):
 OPTIONS = {
     "sqlite_tabs": ('id\ta\n1\t"Ada L"\n2\t\n', "", "--quotes postgres", a("Ada L", None)),
     "literal_quotes": ('id\ta\n1\t"Ada L"\n', "", "--quotes none", a('"Ada L"')),
+    "sqlite_list": ('id|a\n1|"Hello"\n2|"Ada L"\n', "", "--quotes none", a('"Hello"', '"Ada L"')),
+    "forced_quotes": ('id|a\n"1"|"Hello"\n', "", "--quotes postgres", a("Hello")),
+    "mysql_last_quote": ('id,a\n1,"5\\""\n2,",x"\n', "", "--quotes mysql", a('5"', ",x")),
+    "point_between_commas": ("id,a\n1,1.125\n", "--numbers a", "--decimal point", a(Decimal("1.125"))),
+    "thousands_between_commas": ("id,a\n1,1.125\n", "--numbers a", "--decimal comma", a(1125)),
     "literal_backslash": ('id,a\n1,"\\\\a, b"\n2,\n', "", "--quotes postgres", a("\\\\a, b", None)),
     "copy": ('id\ta\n1\t"x"\n2\t\\N\n3\ta\\nb\n', "", "--quotes text", a('"x"', None, "a\nb")),
     "mysql": ('"id","a"\n1,"\\"x\\",\\\ny"\n2,\\N\n', "", "--quotes mysql", a('"x",\ny', None)),
@@ -103,6 +108,11 @@ def test_changed_input(importer, name):
     assert importer.objects(changed) == expected
 
 
+@pytest.mark.parametrize("label", ["Total:", "Grand Total", "SUM", "Sub-total", "Gesamtsumme"])
+def test_word_for_totals(importer, label):
+    assert "--allow-totals" in importer.fails(f"id,a\nx,10\ny,20\n{label},30\n", *importer.key)
+
+
 def test_missing_key(importer):
     assert "CSV needs --key" in importer.fails(TEXT)
     assert "pass a template such as --key" in importer.fails(json.dumps(ADA["1"]))
@@ -116,10 +126,24 @@ def test_csv_that_was_taken_for_a_dump(importer, quotes):
     assert importer.objects(data) == a("C:\\Users", None)
 
 
+def noted_options(importer, data):
+    """Returns the options of the note about numbers, as a shell passes them on."""
+    options = re.search(r"add (--numbers.*)", importer.run(data, *importer.key)[1])[1]
+    return subprocess.check_output(f"printf '%s\\n' {options}", shell=True).decode().splitlines()
+
+
 def test_note_about_numbers(importer):
     data = "id,a\n1,1.250\n2,4.5\n3,\n"
-    columns = re.search(r'add --numbers "(.*)"', importer.run(data, *importer.key)[1])[1]
-    assert importer.objects(data, "--numbers", columns) == a(Decimal("1.25"), Decimal("4.5"), None)
+    assert importer.objects(data, *noted_options(importer, data)) == a(Decimal("1.25"), Decimal("4.5"), None)
+
+
+@pytest.mark.parametrize("name", ["price, net, EUR", "a,b", "$net `x`", "-5%", "it's", '5" \\ 2', "größe", "x\ny"])
+def test_note_about_numbers_with_any_name(importer, name):
+    quoted = name.replace('"', '""')
+    data = f'id;a;"{quoted}";b\n1;2;3;4\n'
+    # The note leaves out a name that it cannot print as it is.
+    expected = {"id": "1", "a": 2, name: 3 if name.isprintable() else "3", "b": 4}
+    assert importer.objects(data, *noted_options(importer, data)) == {"1": expected}
 
 
 # The fields of a permanent key and of one with 15 minutes left, and the conversion of their expiry.

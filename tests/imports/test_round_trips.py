@@ -2,6 +2,7 @@
 
 import csv
 import io
+import json
 import os
 import re
 from collections import Counter, defaultdict
@@ -9,7 +10,7 @@ from decimal import Decimal
 
 import pytest
 
-from tables import generate, without_separators
+from tables import Table, generate, without_separators
 from writers import FORMS, write
 
 FIRST_SEED = int(os.environ.get("DUNLIN_IMPORT_SEED", "0"))
@@ -51,7 +52,8 @@ def is_also_csv(path, form, table):
         list(csv.reader(io.StringIO(path.read_text(encoding="utf-8")), delimiter=form.separator, strict=True))
     except csv.Error:
         return False
-    return form.quotes != "postgres" and cells and all(cell.startswith('"') for cell in cells)
+    is_only_quoted_words = all(re.fullmatch(r'"\w+"', cell, re.ASCII) for cell in cells)
+    return form.quotes != "postgres" and cells and all(cell[0] == '"' for cell in cells) and not is_only_quoted_words
 
 
 def advised_options(errors, path, form, table, is_piped):
@@ -103,6 +105,33 @@ def test_nearly_all_files_need_only_a_key(node, files):
     refused = round_trips(node, files, "text/")
     print(f"{refused.total()} of {len(files)} files have needed an option: {refused}")
     assert refused.total() <= 0.05 * len(files), refused
+
+
+ORDINARY = {
+    "summer": [["spring", "10"], ["winter", "20"], ["summer", "30"]],
+    "consumer": [["basic", "1"], ["pro", "1"], ["consumer", "2"]],
+    "totally": [["partly", "1"], ["mostly", "2"], ["totally", "3"]],
+    "json_with_quotes": [["1", json.dumps({"a": 'say "hi"'})]],
+    "json_with_line_break": [["1", json.dumps({"a": "x\ny"})]],
+    "json_after_backslashes": [["1", "a\\\\b"], ["2", json.dumps(["x"])]],
+}
+
+
+@pytest.mark.parametrize("name", ORDINARY)
+def test_ordinary_csv_needs_no_option(node, psql, tmp_path, name):
+    table = Table(["id", "a"], ORDINARY[name])
+    forms = [form for form in FORMS if form.quotes == "postgres"]
+    files = [(tmp_path / f"{number}.{EXTENSIONS[form.separator]}", form, table) for number, form in enumerate(forms)]
+    write(files, psql)
+    assert not round_trips(node, files, f"{name}/")
+
+
+def test_quotes_of_sqlite_between_bars_need_no_option(node, psql, tmp_path):
+    table = Table(["id", "a"], [["a b", "Zoë"], ["2", "O'Neil"]])
+    forms = [form for form in FORMS if form.separator == "|"]
+    files = [(tmp_path / f"{number}.txt", form, table) for number, form in enumerate(forms)]
+    write(files, psql)
+    assert not round_trips(node, files, "bars/")
 
 
 def test_prices_keep_their_value(node, files):

@@ -44,17 +44,13 @@ struct Fields {
     source: Vec<u8>,
     has_quotes: bool,
     has_invalid_quotes: bool,
-    /// Whether a quoted field is empty, or has a quote or a comma.
-    has_usual_quotes: bool,
-    /// Whether a field without quotes around it contains one.
-    has_inner_quote: bool,
-    is_padded: bool,
+    /// What the fields show, provided that they are a row of CSV.
+    signs: Signs,
 }
 
 impl<R: BufRead + Send> Rows for CsvRows<R> {
     fn read(&mut self, signs: &mut Signs) -> io::Result<Option<Row>> {
         let Some(row) = self.read_fields()? else { return Ok(None) };
-        self.was_last_row_padded = row.is_padded;
         if self.dialect.quotes.is_none() && self.has_ambiguous_backslash(&row, signs)? {
             return Err(io::Error::other(Ambiguous(row.first_line, "a backslash may start an escape")));
         }
@@ -101,6 +97,7 @@ impl<R: BufRead> CsvRows<R> {
         }
         let Some(first_line) = self.skip_line_breaks()? else { return Ok(None) };
         let mut row = Fields { first_line, ..Fields::default() };
+        self.was_last_row_padded = false;
         while !self.read_field(&mut row)? {}
         row.last_line = self.line;
         Ok(Some(row))
@@ -108,6 +105,8 @@ impl<R: BufRead> CsvRows<R> {
 
     /// Records what the backslashes of `row` show, and returns whether their meaning is still open.
     fn has_ambiguous_backslash(&mut self, row: &Fields, signs: &mut Signs) -> io::Result<bool> {
+        signs.has_literal_backslash |=
+            row.signs.has_literal_backslash && !row.has_invalid_quotes && row.values.len() == self.width;
         if signs.has_literal_backslash || !row.source.contains(&b'\\') {
             return Ok(false);
         }
@@ -131,8 +130,9 @@ impl<R: BufRead> CsvRows<R> {
         } else {
             // If each line is a whole row too, two stray quotes could have merged them.
             let may_be_merged = self.width > 0 && row.last_line > row.first_line;
-            signs.has_usual_quotes |= self.width == 0 || row.has_usual_quotes || may_be_merged;
-            signs.has_literal_quote |= row.has_inner_quote || may_be_merged;
+            signs.has_usual_quotes |= self.width == 0 || row.signs.has_usual_quotes || may_be_merged;
+            signs.has_literal_quote |= row.signs.has_literal_quote || may_be_merged;
+            signs.has_quoted_word |= row.signs.has_quoted_word;
         }
         self.has_removed_quotes |= row.has_quotes;
         self.has_removed_quotes && self.dialect.has_quoting(signs) != Some(true)
@@ -160,7 +160,7 @@ impl<R: BufRead> CsvRows<R> {
         // The parser would take a quote after a space for an ordinary character.
         while self.trims && self.dialect.delimiter != b' ' && self.input.fill_buf()?.first() == Some(&b' ') {
             self.consume(b" ");
-            row.is_padded = true;
+            self.was_last_row_padded = true;
         }
         // The parser would skip the line break of a row that has only spaces, and wait for the next row.
         if row.values.is_empty() && matches!(self.input.fill_buf()?.first(), None | Some(b'\r' | b'\n')) {
@@ -193,13 +193,17 @@ impl<R: BufRead> CsvRows<R> {
             let terminator = usize::from(source.last().is_some_and(is_terminator));
             let spaces = source.iter().rev().skip(terminator).take_while(|byte| **byte == b' ').count();
             field.truncate(field.len().saturating_sub(spaces));
-            row.is_padded |= spaces > 0;
+            self.was_last_row_padded |= spaces > 0;
         }
         let is_quoted = self.has_quoting && source.trim_ascii_start().starts_with(b"\"");
         row.has_quotes |= is_quoted;
         row.has_invalid_quotes |= is_quoted && !is_quoted_form(source, &field);
-        row.has_usual_quotes |= is_quoted && (field.is_empty() || field.contains(&b'"') || field.contains(&b','));
-        row.has_inner_quote |= !is_quoted && field.contains(&b'"');
+        let before_quote = field.iter().position(|byte| *byte == b'"').and_then(|at| field.get(..at));
+        row.signs.has_usual_quotes |= is_quoted && (field.is_empty() || field.contains(&b'"') || field.contains(&b','));
+        row.signs.has_quoted_word |= is_quoted && field.iter().all(|byte| byte.is_ascii_graphic() && *byte != b'\'');
+        row.signs.has_literal_quote |= !is_quoted && before_quote.is_some();
+        // A doubled quote proves CSV, unless a backslash precedes it: MySQL writes \"" at the end of a field.
+        row.signs.has_literal_backslash |= is_quoted && before_quote.is_some_and(|text| !ends_with_escape(text));
         row.values.push(if field.is_empty() && !is_quoted { None } else { Some(field) });
         Ok(is_last)
     }

@@ -44,8 +44,10 @@ pub(super) struct Dialect {
 pub(super) struct Signs {
     /// A row fits the header only if quotes enclose its fields.
     pub(super) needs_quotes: bool,
-    /// A field has quotes for the reasons that spreadsheets and databases have.
+    /// A field has quotes for the reasons that spreadsheets and databases have: it is empty, or has a quote or a comma.
     pub(super) has_usual_quotes: bool,
+    /// Quotes enclose a plain word. Not even sqlite3 adds those, although it quotes spaces, `'` and all but ASCII.
+    pub(super) has_quoted_word: bool,
     /// A quote is where no writer of CSV puts one.
     pub(super) has_literal_quote: bool,
     pub(super) has_literal_backslash: bool,
@@ -70,7 +72,7 @@ impl Dialect {
         match (signs.has_usual_quotes, signs.has_literal_quote) {
             (false, true) => Some(false),
             (true, false) => Some(true),
-            (false, false) if self.delimiter == b'|' => Some(true),
+            (false, false) if self.delimiter == b'|' && !signs.has_quoted_word => Some(true),
             _ => None,
         }
     }

@@ -70,13 +70,13 @@ impl Directory {
             None => relative.to_vec(),
         };
         let opened = file.metadata()?;
-        let size = opened.len();
         let start = read_start(&file)?;
         if start.starts_with(&BACKUP_MAGIC) {
             return Err(RecordError::HasSecrets);
         }
         let content_type = content_type_of(path, &start);
-        NewValue::new(key, Box::new(CheckedFile { file, opened }), size, content_type.as_deref()).map(Record::New)
+        let empty = NewValue::from_bytes(key, Vec::new(), content_type.as_deref())?;
+        Ok(Record::New(NewValue { size: opened.len(), bytes: Box::new(CheckedFile { file, opened }), ..empty }))
     }
 
     /// Returns the target of `link` relative to the root, if it is a file below the root.

@@ -128,27 +128,16 @@ pub(crate) enum RecordError {
 
 impl NewValue {
     /// Returns a value with the default TTL of its namespace. Fails if the key is empty or too long.
-    pub(super) fn new(
+    pub(super) fn from_bytes(
         key: Vec<u8>,
-        bytes: Box<dyn Read + Send>,
-        size: u64,
+        bytes: Vec<u8>,
         content_type: Option<&str>,
     ) -> Result<NewValue, RecordError> {
         if key.is_empty() || key.len() > MAX_KEY_BYTES {
             return Err(RecordError::KeyLength(key.len()));
         }
         let options = UploadOptions { content_type: content_type.map(str::to_owned), ..UploadOptions::default() };
-        Ok(NewValue { key, bytes, size, options })
-    }
-
-    /// Like [`Self::new`], for bytes that are in memory.
-    pub(super) fn from_bytes(
-        key: Vec<u8>,
-        bytes: Vec<u8>,
-        content_type: Option<&str>,
-    ) -> Result<NewValue, RecordError> {
-        let size = bytes.len() as u64;
-        NewValue::new(key, Box::new(Cursor::new(bytes)), size, content_type)
+        Ok(NewValue { key, size: bytes.len() as u64, bytes: Box::new(Cursor::new(bytes)), options })
     }
 }
 

@@ -8,13 +8,14 @@ use super::numbers::{self, Decimal, amount, json_number};
 use super::record::{JSON, Location, NewValue, Record, RecordError};
 use super::row::{Row, Rows};
 use super::template::KeyTemplate;
+use crate::process::escape;
 use dunlin_model::filter::JsonText;
 use std::io::{self, BufRead};
 
-const STRING_NUMBERS: &str = "numbers were stored as strings; to compare or sort them, import again and add --numbers";
+const STRING_NUMBERS: &str = "numbers were stored as strings; to compare or sort them, import again and add";
 
-/// The label of a row of totals has one of these in lower case, as do `Grand Total`, `Summe` and `Gesamtergebnis`.
-const TOTAL_LABELS: [&str; 3] = ["total", "sum", "gesamt"];
+/// The label of a row of totals has one of these words in any letter case, as `Grand Total` does.
+const TOTAL_WORDS: &str = "total totals totale totales subtotal sum suma summa summe gesamt gesamtsumme gesamtergebnis";
 
 /// The relative error of a sum of floating-point numbers.
 const SUM_TOLERANCE: f64 = 1e-9;
@@ -23,7 +24,7 @@ const SUM_TOLERANCE: f64 = 1e-9;
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct TableArgs {
     /// CSV columns to store as JSON numbers instead of strings
-    #[arg(long, value_name = "COLUMN,...", value_delimiter = ',')]
+    #[arg(long, value_name = "COLUMN,...")]
     pub(super) numbers: Vec<String>,
     /// Decimal mark of those columns [default: the one that the numbers of each column show]
     #[arg(long, requires = "numbers")]
@@ -81,7 +82,10 @@ impl TableRecords {
         };
         header.check_unique()?;
         let keys = template.fields().map(|name| header.position(name)).collect::<io::Result<Vec<_>>>()?;
-        let numbers = args.numbers.iter().map(|name| header.position(name)).collect::<io::Result<Vec<_>>>()?;
+        // An argument that names a column is not a list, even if it has commas.
+        let max_names = |list: &str| if header.position(list).is_ok() { 1 } else { usize::MAX };
+        let names = args.numbers.iter().flat_map(|list| list.splitn(max_names(list), ','));
+        let numbers = names.map(|name| header.position(name)).collect::<io::Result<Vec<_>>>()?;
         let columns = Vec::from_iter(header.names.iter().enumerate().map(|(position, name)| Column {
             name: name.clone(),
             quoted_name: name.as_str().into(),
@@ -142,8 +146,9 @@ impl TableRecords {
         for (column, field) in self.columns.iter_mut().zip(fields) {
             let text = field.as_deref().unwrap_or_default().trim();
             if column.is_key {
+                let is_total = |word: &str| TOTAL_WORDS.split(' ').any(|known| known.eq_ignore_ascii_case(word));
                 // In a column of numbers any word is a label, whatever its language.
-                has_label |= TOTAL_LABELS.iter().any(|label| text.to_lowercase().contains(label))
+                has_label |= text.split(|character: char| !character.is_alphanumeric()).any(is_total)
                     || (column.looks_numeric == Some(true) && !text.contains(char::is_numeric));
             } else if !matches!(text, "" | "0") {
                 let amount = amount(text);
@@ -161,11 +166,12 @@ impl TableRecords {
         }
         let mut numeric = Vec::new();
         for column in &mut self.columns {
-            if column.looks_numeric.take() == Some(true) && !column.is_key && !column.name.is_empty() {
-                numeric.push(column.name.as_str());
+            let can_be_copied = !column.name.is_empty() && escape::line(&column.name) == column.name;
+            if column.looks_numeric.take() == Some(true) && !column.is_key && can_be_copied {
+                numeric.push(format!("--numbers={}", shlex::try_quote(&column.name).unwrap_or_default()));
             }
         }
-        if numeric.is_empty() { None } else { Some(format!("{STRING_NUMBERS} {:?}", numeric.join(","))) }
+        if numeric.is_empty() { None } else { Some(format!("{STRING_NUMBERS} {}", numeric.join(" "))) }
     }
 
     fn convert(&mut self, mut fields: Vec<Option<String>>) -> Result<Record, RecordError> {

@@ -183,7 +183,7 @@ fn number_columns_keep_their_digits() {
 
 #[test]
 fn columns_with_only_numbers_are_named_at_the_end() {
-    let note = r#"numbers were stored as strings; to compare or sort them, import again and add --numbers "age""#;
+    let note = "numbers were stored as strings; to compare or sort them, import again and add --numbers=age";
     check(
         "--key {id} --quotes csv",
         "id,zip,age,empty\n1,01234,36,\n2,98765,,",
@@ -266,9 +266,10 @@ fn ambiguous_quotes_are_refused() {
     check("a.tsv --key {id}", rows, &["line 2: a quote may be a part of its field, which is ambiguous"]);
     check("a.tsv --key {id} --quotes csv", rows, &[r#"line 2: 1 = {"id":"1","a":"x\n2\t12"}"#]);
     check("a.tsv --key {id} --quotes text", rows, &[r#"line 2: 1 = {"id":"1","a":"\"x"}"#, "line 3: 2 = "]);
-    let late_sign = "id|a\n1|\"x\"\n2|5\" disk\n";
+    check("--key {id}", "id|a\n1|\"x\"\n", &["line 2: a quote may be"]);
+    let late_sign = "id|a\n1|\"x y\"\n2|5\" disk\n";
     check("--key {id}", late_sign, &["line 3: a quote may be"]);
-    check_file("", late_sign, &[r#"line 2: 1 = {"id":"1","a":"\"x\""}"#, "line 3: 2 = "]);
+    check_file("", late_sign, &[r#"line 2: 1 = {"id":"1","a":"\"x y\""}"#, "line 3: 2 = "]);
     check("--key {id}", "id,a,b\n1, \"x,y\"", &["line 2: a quoted field"]);
 }
 
