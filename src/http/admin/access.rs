@@ -238,13 +238,13 @@ pub(super) fn changed(result: Result<(), AccessError>, change: Value) -> Result<
 /// Returns the service for a request that changes users, tokens or namespaces.
 pub(super) fn policy_admin(request: &ApiRequest) -> Result<AccessAdmin, Problem> {
     request.state.service.authenticator().authorize_policy_change(&request.caller)?;
-    Ok(request.state.admin()?.access.for_caller(&request.caller))
+    Ok(request.state.admin()?.access.for_caller(&request.caller, &request.state.service))
 }
 
 /// Like [`policy_admin`], for a change that can grant access. The body must have been read, because a slow one could
 /// outlast a revocation.
 pub(super) async fn granting_admin(request: &ApiRequest) -> Result<AccessAdmin, Problem> {
-    let admin = request.state.admin()?.access.for_caller(&request.caller);
+    let admin = request.state.admin()?.access.for_caller(&request.caller, &request.state.service);
     admin.authorize_grant(&request.caller).await?;
     Ok(admin)
 }

@@ -441,7 +441,8 @@ impl From<AccessError> for Problem {
             AccessError::Denied(denied) => return denied.clone().into(),
             AccessError::Policy(
                 PolicyError::NotDurable { acks, required } | PolicyError::Unconfirmed { acks, required },
-            ) => {
+            )
+            | AccessError::StillServed { acks, required } => {
                 return Problem::new(Code::OutcomeUnknown, error.to_string()).in_doubt().quorum(*required, *acks);
             }
             AccessError::ShuttingDown | AccessError::WritesInProgress | AccessError::Undecided => Code::NotReady,

@@ -47,6 +47,13 @@ impl<'a> KeyAccess<'a> {
         }
     }
 
+    /// Returns whether a node that is cut off still serves some keys.
+    pub(crate) fn has_any_weak_quorums(&self) -> bool {
+        let rules = self.service.authenticator().rules();
+        let mut prefixes = rules.namespaces.iter().map(|(prefix, _)| prefix.as_bytes()).chain([&[][..]]);
+        prefixes.any(|prefix| self.has_weak_quorums(prefix))
+    }
+
     /// Returns whether an admin has chosen to serve the keys with `prefix` without a majority. The options of a request
     /// do not count, because the holder of a revoked credential chooses them.
     fn has_weak_quorums(&self, prefix: &[u8]) -> bool {

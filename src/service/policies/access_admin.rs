@@ -2,7 +2,7 @@
 
 use super::backups::edits_to_record;
 use super::claims::Claims;
-use super::confirmation::{AUTHENTICATION_UNCONFIRMED, Impact, confirm};
+use super::confirmation::{AUTHENTICATION_UNCONFIRMED, Impact, catch_up, confirm, log_if_slow};
 use super::entries::{
     Edits, MAX_REMOVED_USERS, certificate_entries, check_grant_list, check_user_name, import_edits, to_text,
 };
@@ -12,7 +12,7 @@ use crate::auth::{
     MAX_PASSWORD_BYTES, PasswordHash, StoredCredentials, Token, policy_of_removed_user, policy_of_token,
     policy_of_user,
 };
-use crate::kv::MAX_TTL_MS;
+use crate::kv::{KeyAccess, KeyValueService, MAX_TTL_MS};
 use crate::prefixes::Switch;
 use dunlin_api::{BackupRequest, Consistency, Grant, NewToken, RestoreMarker, Role, TokenRequest, UserRequest};
 use dunlin_host::tls::client_certificate::ClientCertificate;
@@ -67,6 +67,8 @@ pub struct AccessAdmin {
     checking: Arc<Mutex<()>>,
     /// The client that requests the changes, unless this node makes them itself.
     caller: Option<Caller>,
+    /// The impact of ending or narrowing a user, a token or a certificate.
+    revocation: Impact,
     clock: ClusterClock,
     control: ControlHandle,
     authenticator: Arc<Authenticator>,
@@ -89,13 +91,22 @@ enum Expected {
 impl AccessAdmin {
     /// Creates the service, which changes policies through `control`.
     pub fn new(control: ControlHandle, authenticator: Arc<Authenticator>, clock: ClusterClock) -> AccessAdmin {
-        AccessAdmin { checking: Arc::default(), caller: None, clock, control, authenticator }
+        AccessAdmin {
+            checking: Arc::default(),
+            caller: None,
+            revocation: Impact::Revocation,
+            clock,
+            control,
+            authenticator,
+        }
     }
 
     /// Returns a service that checks `caller` again before each change, because a request can be slower than a revocation.
     #[must_use]
-    pub fn for_caller(&self, caller: &Caller) -> AccessAdmin {
-        AccessAdmin { caller: Some(caller.clone()), ..self.clone() }
+    pub fn for_caller(&self, caller: &Caller, service: &KeyValueService) -> AccessAdmin {
+        let is_leased = !KeyAccess::new(service, caller).has_any_weak_quorums();
+        let revocation = if is_leased { Impact::Revocation } else { Impact::UnleasedRevocation };
+        AccessAdmin { caller: Some(caller.clone()), revocation, ..self.clone() }
     }
 
     pub(crate) fn claims(&self, me: NodeId) -> Claims {
@@ -191,6 +202,7 @@ impl AccessAdmin {
 
     /// Changes the given fields of a user. Fails if the user does not exist, or is removed first.
     pub async fn update_user(&self, name: &str, request: UserRequest) -> Result<(), AccessError> {
+        catch_up(&self.control, &self.authenticator, |rules| rules.has_had_policy(&policy_of_user(name))).await?;
         match self.write_user(name, request, Expected::Present).await {
             Err(AccessError::Policy(PolicyError::Removed)) => Err(AccessError::NotFound(format!("user {name:?}"))),
             result => result,
@@ -220,7 +232,7 @@ impl AccessAdmin {
             fields.insert("certificates_from".into(), json!(removed_at));
         }
         let edit = if expected == Expected::Present { PolicyEdit::Update(fields) } else { PolicyEdit::Upsert(fields) };
-        let impact = if exists { Impact::Revocation } else { Impact::NewCredential };
+        let impact = if exists { self.revocation } else { Impact::NewCredential };
         self.apply_checked(checking, impact, self.with_authentication_on(vec![(policy_of_user(name), edit)])).await
     }
 
@@ -239,8 +251,9 @@ impl AccessAdmin {
     pub async fn remove_user(&self, name: &str) -> Result<(), AccessError> {
         // An error must not repeat `name:password`.
         check_user_name(name)?;
-        let checking = self.checking.lock().await;
         let policy = policy_of_user(name);
+        catch_up(&self.control, &self.authenticator, |rules| rules.has_had_policy(&policy)).await?;
+        let checking = self.checking.lock().await;
         self.check_exists(&policy, || format!("user {name:?}"))?;
         self.check_last_admin(&policy, name)?;
         let mut edits = self.certificate_revocations(|_, certificate| certificate.user == name)?;
@@ -249,7 +262,7 @@ impl AccessAdmin {
         }
         edits.push((policy, PolicyEdit::Remove));
         edits.push((policy_of_removed_user(name), PolicyEdit::Set(String::new())));
-        self.apply_checked(checking, Impact::Revocation, self.with_authentication_kept(edits)).await
+        self.apply_checked(checking, self.revocation, self.with_authentication_kept(edits)).await
     }
 
     /// Turns authentication on. Without an admin, only the admin token of a node can then create one.
@@ -317,10 +330,11 @@ impl AccessAdmin {
 
     /// Revokes a stored client certificate.
     pub async fn revoke_certificate(&self, fingerprint: &str) -> Result<(), AccessError> {
+        catch_up(&self.control, &self.authenticator, |rules| rules.certificates.contains_key(fingerprint)).await?;
         if !self.authenticator.rules().certificates.contains_key(fingerprint) {
             return Err(AccessError::NotFound(format!("certificate {fingerprint:?}")));
         }
-        self.apply(Impact::Revocation, self.certificate_revocations(|id, _| id == fingerprint)?).await
+        self.apply(self.revocation, self.certificate_revocations(|id, _| id == fingerprint)?).await
     }
 
     fn certificate_revocations(&self, matches: impl Fn(&str, &Certificate) -> bool) -> Result<Edits, AccessError> {
@@ -362,15 +376,16 @@ impl AccessAdmin {
 
     /// Revokes a token.
     pub async fn revoke_token(&self, id: &str) -> Result<(), AccessError> {
-        let checking = self.checking.lock().await;
         let policy = policy_of_token(id);
+        catch_up(&self.control, &self.authenticator, |rules| rules.has_had_policy(&policy)).await?;
+        let checking = self.checking.lock().await;
         if policy == AUTHENTICATION_ENTRY || !self.authenticator.rules().has_had_policy(&policy) {
             let shown = BearerToken::redact(id).unwrap_or_else(|| id.to_owned());
             return Err(AccessError::NotFound(format!("token {shown:?}")));
         }
         self.check_last_admin(&policy, id)?;
         let edits = self.with_authentication_kept(vec![(policy, PolicyEdit::Remove)]);
-        self.apply_checked(checking, Impact::Revocation, edits).await
+        self.apply_checked(checking, self.revocation, edits).await
     }
 
     /// Records a restore until [`Self::remove_restore`]. Waits for the writes that nodes have admitted without the record.
@@ -527,10 +542,11 @@ impl AccessAdmin {
             self.authenticator.authorize_policy_change(caller)?;
             self.authenticator.confirm(caller, self.clock.now())?;
         }
-        let names = edits.iter().map(|(name, _)| name.clone()).collect();
+        let names: Vec<_> = edits.iter().map(|(name, _)| name.clone()).collect();
         self.apply_locally(edits).await?;
         drop(checking);
-        confirm(&self.control, &self.authenticator, impact, names).await
+        let confirmed = confirm(&self.control, &self.authenticator, impact, names.clone());
+        log_if_slow(self.caller.as_ref(), impact, &names, confirmed).await
     }
 
     /// Makes all edits or none on this node. If they exceed a limit, expired entries make room.

@@ -33,6 +33,18 @@ pub enum AccessError {
     /// A restore cannot begin, because earlier writes could still change its keys.
     #[error("a node is still executing earlier writes, or does not respond; retry when they have ended")]
     WritesInProgress,
+    /// A revocation is durable, but the nodes that have missed it serve some keys without a majority.
+    #[error(
+        "the change is durable, but only {acks} of the {required} nodes have confirmed it. Until the others reach a peer, \
+         they may still serve the credential the keys that have sloppy or weak quorums. Start or remove them, and repeat \
+         the request"
+    )]
+    StillServed {
+        /// The number of nodes on which the change is in force.
+        acks: usize,
+        /// The number of nodes that may be serving clients.
+        required: usize,
+    },
     /// The change exceeds a limit of the policy document.
     #[error(transparent)]
     Policy(#[from] PolicyError),

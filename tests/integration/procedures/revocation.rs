@@ -168,3 +168,41 @@ fn node_that_has_never_run_does_not_delay_authentication() {
         (status == 401).then_some(())
     });
 }
+
+#[test]
+fn revocation_is_not_confirmed_while_a_silent_node_may_serve_sloppy_keys() {
+    let (_cluster, [a, _b, c], _) = three_nodes();
+    let admin_role = json!({"grants": [{"role": "admin"}]});
+    let root = bearer(&expect(201, a.send(request(Method::POST, "/admin/tokens", &admin_role))).json().unwrap());
+    let token = expect(201, send_as(&a, &root, request(Method::POST, "/admin/tokens", &admin_role))).json().unwrap();
+    let sloppy = request(Method::PUT, "/admin/namespaces/cart/", &json!({"sloppy": true}));
+    assert!(send_as(&a, &root, sloppy).status.is_success());
+    let id = token["id"].as_str().unwrap();
+    let revoke = Request::raw(Method::DELETE, &format!("/admin/tokens/{id}"));
+
+    c.signal(Signal::STOP);
+    let problem = expect_problem(504, "outcome_unknown", send_as(&a, &root, revoke.clone()));
+    assert_eq!([&problem["acks"], &problem["required"]], [2, 3]);
+    assert!(a.wait_for_log("applied; waiting for other nodes").contains(id));
+    c.signal(Signal::CONT);
+    wait_for("the confirmation", || (send_as(&a, &root, revoke.clone()).status == 204).then_some(()));
+    expect(401, send_as(&c, &bearer(&token), Request::get(b"cart/1")));
+}
+
+#[test]
+fn node_that_has_missed_a_token_revokes_it() {
+    let (_cluster, [a, _b, c], port) = three_nodes();
+    let admin_role = json!({"grants": [{"role": "admin"}]});
+    let root = bearer(&expect(201, a.send(request(Method::POST, "/admin/tokens", &admin_role))).json().unwrap());
+    isolate(&c, port);
+    let token = expect(201, send_as(&a, &root, request(Method::POST, "/admin/tokens", &admin_role))).json().unwrap();
+    let path = format!("/admin/tokens/{}", token["id"].as_str().unwrap());
+    let queued = begin(&c, &root, &format!("DELETE {path}"), 0);
+    c.signal(Signal::CONT);
+    let status = BufReader::new(queued).lines().next().unwrap().unwrap();
+    assert!(!status.contains(" 404 "), "{status}");
+    wait_for("the revocation", || {
+        (send_as(&c, &root, Request::raw(Method::DELETE, &path)).status == 204).then_some(())
+    });
+    expect(401, send_as(&a, &bearer(&token), Request::get(b"key")));
+}
