@@ -38,7 +38,7 @@ pub(crate) struct ChangesCommand {
     #[arg(long, value_name = "FILE")]
     cursor_file: Option<PathBuf>,
     /// Run this shell command for each page of changes, with the page as its input. Stop before the page unless every part
-    /// of its pipe exits with 0. With --cursor-file, it must also read the whole page
+    /// of its pipe exits with 0. With --cursor-file, its first part must also read the whole page
     #[arg(long, value_name = "COMMAND")]
     exec: Option<Worker>,
     /// Without a cursor, start at this time: now, '10m ago' or 2027-01-03T14:05:00Z
@@ -92,6 +92,7 @@ impl ChangesCommand {
         while let Some(page) = changes.next_page().await.map_err(|error| self.explain(error))? {
             let lines = page.changes.iter().map(json_line).collect::<Result<String>>()?;
             if let Some(worker) = &self.exec {
+                let _shared = file.as_ref().map(CursorFile::inheritable_lock).transpose()?;
                 // Without a cursor file nothing is lost, as in a pipe to `head`.
                 if !lines.is_empty() && worker.handle(&lines)? == Input::Unread && file.is_some() {
                     bail!("the command of --exec did not read all of its input, so the cursor stays before its page");

@@ -7,6 +7,7 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
@@ -42,6 +43,12 @@ impl CursorFile {
     /// Returns the cursor. It is empty if the file is missing or empty.
     pub(super) fn cursor(&self) -> &str {
         &self.cursor
+    }
+
+    /// Returns a descriptor through which child processes share the lock. A worker that outlives a killed command then keeps
+    /// the next one from starting beside it.
+    pub(super) fn inheritable_lock(&self) -> io::Result<OwnedFd> {
+        Ok(rustix::io::dup(self.lock.file())?)
     }
 
     /// Replaces the cursor atomically and durably. Standard output must have been flushed.

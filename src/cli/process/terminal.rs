@@ -4,16 +4,24 @@ use super::escape;
 use anyhow::{Result, anyhow};
 use dunlin_api::Item;
 use dunlin_client::Response;
+use rustix::process::getpgrp;
+use rustix::termios::tcgetpgrp;
 use std::io::{self, IsTerminal};
 
 /// Maximum size in bytes of a value that is printed on a terminal.
 const MAX_PRINTED_BYTES: u64 = 64 << 10;
 
-/// Asks a question, and returns the trimmed answer. It is empty if standard input is not a terminal.
+/// Asks a question, and returns the trimmed answer. It is empty if standard input is not a terminal, or if this is a
+/// background job, which the terminal would stop.
 pub(crate) fn ask(question: &str) -> Result<String> {
     let mut answer = String::new();
-    if io::stdin().is_terminal() {
+    let is_background = tcgetpgrp(io::stdin()).is_ok_and(|foreground| foreground != getpgrp());
+    if io::stdin().is_terminal() && !is_background {
         eprint!("{question}");
+        if !io::stderr().is_terminal() {
+            // Best effort: a terminal is normally open for writing too.
+            let _ = rustix::io::write(io::stdin(), question.as_bytes());
+        }
         io::stdin().read_line(&mut answer).map_err(|error| anyhow!("cannot read the answer: {error}"))?;
     }
     Ok(answer.trim().to_owned())
