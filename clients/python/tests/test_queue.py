@@ -1,6 +1,7 @@
 """Tests the order of one client's calls on a key, and the calls that wait in its queue."""
 
 import asyncio
+import gc
 import io
 import json
 import random
@@ -13,7 +14,7 @@ import pytest
 from dev_cluster import TIMEOUT_SECONDS
 from proxy import Reply, proxy
 
-from dunlin import AsyncClient, Client, Delete, Get, Options, Put, errors
+from dunlin import AsyncClient, Client, Delete, Entry, Get, Options, Put, errors
 
 
 def is_data(call):
@@ -123,6 +124,96 @@ def test_later_calls_proceed_after_an_unknown_outcome_or_a_cancellation(cluster,
         assert isinstance(tasks[0].exception(), errors.OutcomeUnknown)
 
     run(cluster, work, lose)
+
+
+@pytest.mark.parametrize("way", ["alone", "combined", "batch", "txn"])
+def test_canceled_write_keeps_its_turn_until_its_response(cluster, key, way, monkeypatch):
+    monkeypatch.setattr("dunlin._concurrency.MAX_ABANDONED_SECONDS", 2 * TIMEOUT_SECONDS, raising=False)
+    has_arrived, may_pass, has_passed = threading.Event(), threading.Event(), threading.Event()
+    key = "strong/" + key if way == "txn" else key
+    puts = [Put(key + "/other", "old"), Put(key, "old")]
+
+    def hold_first(call):
+        if has_arrived.is_set():
+            return None
+        has_arrived.set()
+        may_pass.wait()
+        reply = call.forward(cluster.urls[0])
+        has_passed.set()
+        return reply
+
+    async def work(db):
+        calls = {
+            "alone": lambda: db.put(key, "old"),
+            "combined": lambda: asyncio.gather(*(db.put(put.key, put.value) for put in puts)),
+            "batch": lambda: db.batch(puts),
+            "txn": lambda: db.txn(then=puts),
+        }
+        old = asyncio.ensure_future(calls[way]())
+        try:
+            await asyncio.to_thread(has_arrived.wait, TIMEOUT_SECONDS)
+            old.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await old
+            new = asyncio.create_task(db.put(key, "new"))
+            await asyncio.wait([new], timeout=0.3)
+        finally:
+            may_pass.set()
+        await asyncio.gather(new, asyncio.to_thread(has_passed.wait, TIMEOUT_SECONDS))
+        assert (await db.get(key)).text == "new"
+
+    run(cluster, work, hold_first, options=Options(timeout=60))
+
+
+@pytest.mark.parametrize("end", ["client", "loop"])
+def test_canceled_write_without_a_response_ends_with_its_client_or_loop(cluster, key, end, caplog):
+    has_arrived, is_over = threading.Event(), threading.Event()
+
+    def freeze(call):
+        if is_data(call):
+            has_arrived.set()
+            is_over.wait()
+        return call.forward(cluster.urls[0])
+
+    async def main(db):
+        put = asyncio.create_task(db.put(key, ""))
+        await asyncio.to_thread(has_arrived.wait, TIMEOUT_SECONDS)
+        put.cancel()
+        await asyncio.wait([put])
+        if end == "client":
+            await asyncio.wait_for(db.close(), TIMEOUT_SECONDS)
+            assert asyncio.all_tasks() == {asyncio.current_task()}
+
+    with proxy(freeze) as front:
+        try:
+            asyncio.run(main(AsyncClient(front.url, options=Options(timeout=60))))
+            gc.collect()
+        finally:
+            is_over.set()
+    assert not caplog.records
+
+
+@pytest.mark.parametrize(("seed", "max_connections"), [(0, 100), (1, 2)])
+def test_calls_with_several_keys_have_a_turn_on_each(cluster, key, seed, max_connections):
+    rng, delays = random.Random(seed), random.Random(seed)
+    model = dict.fromkeys(f"strong/{key}/{name}" for name in "abcd")
+
+    async def check(call, expected):
+        results = await call
+        entries = [each for each in getattr(results, "results", results) if isinstance(each, Entry)]
+        assert [entry.text if entry else None for entry in entries] == expected
+
+    async def work(db):
+        checks = []
+        for text in map(str, range(30)):
+            names = rng.sample([*model], rng.randint(1, 3))
+            items = [rng.choice([Get(name), Get(name), Put(name, text), Delete(name)]) for name in names]
+            expected = [model[item.key] for item in items if isinstance(item, Get)]
+            model.update({item.key: getattr(item, "value", None) for item in items if not isinstance(item, Get)})
+            checks.append(check(db.batch(items) if rng.random() < 0.5 else db.txn(then=items), expected))
+        await asyncio.gather(*checks, check(db.batch(map(Get, model)), [*model.values()]))
+
+    run(cluster, work, lambda _: time.sleep(delays.choice([0, 0, 0.03])), max_connections=max_connections)
 
 
 def test_call_within_another_does_not_wait_for_it(cluster, key):

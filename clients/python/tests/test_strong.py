@@ -113,15 +113,31 @@ def test_second_lock_of_the_holder_fails_at_once(db: Client, cluster: Cluster, k
 
 
 def test_other_callers_wait_for_a_lock_even_if_they_share_a_thread_or_a_context(db: Client, key: str) -> None:
-    def take() -> None:
-        with pytest.raises(errors.LockHeld, match="another client"), db.lock(key, wait=0.05):
+    def take(holder: str) -> None:
+        with pytest.raises(errors.LockHeld, match=holder), db.lock(key, wait=0.05):
             pass
 
     # A thread pool runs the dependencies of several FastAPI requests in one thread, each in its own context.
     other_request = copy_context()
     with db.lock(key), ThreadPoolExecutor(1) as pool:
-        other_request.run(take)
-        pool.submit(copy_context().run, take).result()
+        other_request.run(take, "another client")
+        pool.submit(copy_context().run, take, "started this one").result()
+
+
+def test_task_of_the_holder_waits_and_is_told_who_holds_the_lock(cluster: Cluster, key: str) -> None:
+    async def take(client: AsyncClient, wait: float) -> None:
+        async with client.lock(key, wait=wait):
+            pass
+
+    async def nest() -> None:
+        async with AsyncClient(cluster.urls) as client:
+            async with client.lock(key):
+                patient = asyncio.create_task(take(client, TIMEOUT_SECONDS))
+                with pytest.raises(errors.LockHeld, match="task or thread that started this one"):
+                    await asyncio.create_task(take(client, 0.05))
+            await patient
+
+    asyncio.run(nest())
 
 
 def test_deleted_lock_is_lost_and_eventual_key_is_refused(db: Client, key: str) -> None:

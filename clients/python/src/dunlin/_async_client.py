@@ -20,7 +20,7 @@ from ._large import Download, Uploads
 from ._listing import Listing, OnSkipped, Where
 from ._lock import Lock
 from ._namespaces import change_namespace, list_namespaces
-from ._queue import Access, AsyncPlace, access_of
+from ._queue import Access, AsyncPlace
 from ._strong import Reruns, Transaction
 from ._translation import entry_of_item, listed
 from ._update import Update
@@ -288,7 +288,7 @@ class AsyncClient(Connection):
         return_exceptions: runs all operations, and returns the error of each failed one as its result.
         """
         items = [*operations]
-        return await self._run(self._operations.batch(items, return_exceptions=return_exceptions), *access_of(items))
+        return await self._run(self._operations.batch(items, return_exceptions=return_exceptions), items=items)
 
     async def txn(
         self,
@@ -307,7 +307,7 @@ class AsyncClient(Connection):
         """
         operations = self._operations.with_idempotency_key(idempotency_key)
         compare, then, otherwise = [*compare], [*then], [*otherwise]
-        return await self._run(operations.txn(compare, then, otherwise), *access_of([*compare, *then, *otherwise]))
+        return await self._run(operations.txn(compare, then, otherwise), items=[*compare, *then, *otherwise])
 
     @overload
     def list(
@@ -675,10 +675,16 @@ class AsyncClient(Connection):
         while listing.has_more():
             yield await self._run(self._operations.page(listing))
 
-    async def _run(self, steps: Steps[T], key: str | bytes | None = None, access: Access = Access.WRITE) -> T:
+    async def _run(
+        self,
+        steps: Steps[T],
+        key: str | bytes | None = None,
+        access: Access = Access.WRITE,
+        items: Iterable[Operation | Compare] = (),
+    ) -> T:
         session = await self._sessions.current()
         # Nothing has suspended the call yet, so the queue has the calls in the order in which they have started.
-        place = session.enter(key, access)
+        place = session.enter(key, access, items)
         try:
             if self._identity.is_discovery_due() or self._operations.nodes.has_due_checks():
                 for pause in self._checks(session):
@@ -716,7 +722,7 @@ class AsyncClient(Connection):
         try:
             if attempt.url not in self._identity.trusted and attempt.request.is_checked:
                 outcome = await self._refusal(attempt.url, session)
-            outcome = outcome or await session.send(attempt, partial(self._exchange, session))
+            outcome = outcome or await session.send(attempt, partial(self._exchange, session), place)
             return outcome
         finally:
             status = None if outcome is None else outcome.status

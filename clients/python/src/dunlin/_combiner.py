@@ -83,15 +83,15 @@ class Combiner:
         """For each URL, when the reads that it has last answered were sent, and the seconds that each has taken."""
         self._last_caller = 0
 
-    async def send(self, attempt: Attempt, exchange: Exchange) -> Outcome:
-        """Makes an attempt, which must be a plain GET, PUT or DELETE of a key."""
+    async def send(self, attempt: Attempt, exchange: Exchange, caller: int) -> Outcome:
+        """Makes an attempt, which must be a plain GET, PUT or DELETE of a key. `caller` identifies the call's task."""
         request = attempt.request
         if request.writes and time.monotonic() < self._paused_until:
             return await exchange(attempt)
         name = (attempt.url, _split_ttl(request.path.partition("?")[2])[0], request.writes)
-        caller, self._last_caller = self._last_caller, id(asyncio.current_task())
+        previous, self._last_caller = self._last_caller, caller
         # A task that makes one call after another does not have to wait for a turn of the loop.
-        if self._lanes or caller != self._last_caller:
+        if self._lanes or caller != previous:
             batch, waiter = self._join(self._lane(name), attempt, exchange)
             try:
                 if (outcome := await waiter) is not None:
@@ -108,6 +108,11 @@ class Combiner:
         if isinstance(outcome, Response) and outcome.status < 500 and not request.writes:
             self._answered[attempt.url] = (started, time.monotonic() - started)
         return outcome
+
+    def is_unsent(self, attempt: Attempt) -> bool:
+        """Returns whether a write waits for a batch that has not started."""
+        groups = (lane.next.groups.get(attempt.request.key) for lane in self._lanes.values() if lane.next)
+        return any(group is not None and group.attempt is attempt for group in groups)
 
     def _lane(self, name: tuple[str, str, bool]) -> Lane:
         return self._lanes.get(name) or self._lanes.setdefault(name, Lane(name))

@@ -10,7 +10,7 @@ import _thread
 import asyncio
 import queue
 import threading
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from contextvars import Context
 from functools import partial
@@ -22,9 +22,9 @@ from ._delivery import Attempt, Outcome, Steps
 from ._http import PoolSettings
 from ._lock import Lock
 from ._process import current_process, is_from_signal_handler, is_main_thread
-from ._queue import Access, AsyncPlace, Place, Turn
+from ._queue import Access, AsyncPlace, Place, Turn, access_of
 from ._transport import Http
-from .values import key_bytes
+from .values import Compare, Operation, key_bytes
 
 if TYPE_CHECKING:
     from ._async_transport import AsyncHttp
@@ -37,6 +37,9 @@ SESSION_SECONDS = 86_400.0
 
 DROP_SECONDS = 0.01
 """The delay before a dropped session closes. That needs a task, which a loop that is just ending would report."""
+
+MAX_ABANDONED_SECONDS = 1.0
+"""How long a canceled write keeps its place in the queue while it waits for its response."""
 
 AsyncDrive = Callable[[Steps[None]], Coroutine[Any, Any, None]]
 
@@ -55,11 +58,11 @@ class Session:
         """The URLs that are being asked for their cluster."""
         self.http = Http(settings)
 
-    def enter(self, key: str | bytes | None, access: Access) -> Place | None:
+    def enter(self, key: str | bytes | None, access: Access, items: Iterable[Operation | Compare]) -> Place | None:
         """Adds a call to the queue, unless the caller is exempt."""
         return None if is_main_thread() else Place(self._requests, self._front)
 
-    def send(self, attempt: Attempt, exchange: Callable[[Attempt], Outcome]) -> Outcome:
+    def send(self, attempt: Attempt, exchange: Callable[[Attempt], Outcome], place: Place | None) -> Outcome:
         """Makes an attempt. Threads share no requests, because the main one must take no lock."""
         return exchange(attempt)
 
@@ -147,6 +150,7 @@ class AsyncSession:
     def __init__(self, settings: PoolSettings, http: AsyncHttp, owner: AsyncSessions) -> None:
         self._settings = settings
         self._tasks: set[asyncio.Task[None]] = set()
+        self._abandoned: set[asyncio.Task[Outcome]] = set()
         self._shared: dict[tuple[str, str], asyncio.Task[Outcome]] = {}
         self._requests = asyncio.Semaphore(settings.max_requests)
         self._turns: dict[bytes, Turn] = {}
@@ -166,10 +170,10 @@ class AsyncSession:
         with suppress(RuntimeError):
             self._loop.call_soon_threadsafe(self._loop.call_later, DROP_SECONDS, [self.lifetime].clear)
 
-    def enter(self, key: str | bytes | None, access: Access) -> AsyncPlace:
-        return AsyncPlace(self._requests, self._turns, None if key is None else key_bytes(key), access)
+    def enter(self, key: str | bytes | None, access: Access, items: Iterable[Operation | Compare]) -> AsyncPlace:
+        return AsyncPlace(self._requests, self._turns, access_of(items) if key is None else {key_bytes(key): access})
 
-    def send(self, attempt: Attempt, exchange: Exchange) -> Awaitable[Outcome]:
+    def send(self, attempt: Attempt, exchange: Exchange, place: AsyncPlace | None) -> Awaitable[Outcome]:
         request = attempt.request
         if request.is_shared:
             name = (attempt.url, request.path)
@@ -179,8 +183,29 @@ class AsyncSession:
             return asyncio.shield(self._shared[name])
         # A batch has only one idempotency key, so a write with its own could not be repeated without the others.
         if request.is_combinable and request.idempotency_key is None:
-            return self._combiner.send(attempt, exchange)
-        return exchange(attempt)
+            sending = self._combiner.send(attempt, exchange, id(asyncio.current_task()))
+        else:
+            sending = exchange(attempt)
+        return self._write(attempt, sending, place) if request.writes and place and place.turns else sending
+
+    async def _write(self, attempt: Attempt, sending: Coroutine[Any, Any, Outcome], place: AsyncPlace) -> Outcome:
+        """A cancellation ends the call at once, but cannot recall its write, which later calls must not overtake."""
+        task = asyncio.create_task(sending)
+        try:
+            return await asyncio.shield(task)
+        except asyncio.CancelledError:
+            if self._combiner.is_unsent(attempt):
+                task.cancel()
+            kept, timer = place.hand_over(), self._loop.call_later(MAX_ABANDONED_SECONDS, task.cancel)
+
+            def end(_: object) -> None:
+                timer.cancel()
+                self._abandoned.remove(task)
+                kept.leave()
+
+            self._abandoned.add(task)
+            task.add_done_callback(end)
+            raise
 
     def start(self, drive: AsyncDrive, steps: Steps[None]) -> None:
         if self._settings.is_closed:
@@ -219,7 +244,7 @@ class AsyncSession:
     async def close(self) -> None:
         for task in self._tasks:
             task.cancel()
-        await asyncio.gather(*self._tasks, *self._shared.values(), return_exceptions=True)
+        await asyncio.gather(*self._tasks, *self._abandoned, *self._shared.values(), return_exceptions=True)
         await self.lifetime.aclose()
 
 

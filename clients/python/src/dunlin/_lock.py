@@ -73,16 +73,25 @@ class Lock:
     def _claim(self, caller: int) -> None:
         """Raises `LockHeld` if `caller` holds the lock. A new task inherits the context, but is another caller."""
         self._caller = caller
-        own = (other for other in _taken.get() if (other._key, other._caller) == (self._key, caller) and not other.lost)
-        if any(other._cluster.cluster_id == self._cluster.cluster_id for other in own):
+        if caller in self._holders():
             reason = "is already held by this thread or task, which would wait for itself: locks are not reentrant"
             raise errors.LockHeld(f"the lock {shown_key(self._key)} {reason}")
+
+    def _holders(self) -> list[int]:
+        """Returns the callers that hold this lock in the current context, which a task inherits from its creator."""
+        held = (other for other in _taken.get() if other._key == self._key and not other.lost)
+        return [other._caller for other in held if other._cluster.cluster_id == self._cluster.cluster_id]
 
     def _remaining(self) -> float:
         """Returns the seconds until the waiting time ends."""
         return max(0.0, self._give_up_at - time.monotonic())
 
     def _timeout_error(self) -> errors.LockHeld:
+        if self._holders():
+            return errors.LockHeld(
+                f"the task or thread that started this one holds the lock {shown_key(self._key)}: locks are not "
+                "reentrant, and asyncio.wait_for starts a task before Python 3.12"
+            )
         return errors.LockHeld(f"another client holds the lock {shown_key(self._key)}")
 
     def _acquire(self, at_node: set[Lock]) -> Steps[None]:

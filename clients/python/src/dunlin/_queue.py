@@ -1,8 +1,9 @@
-"""The queue of a client. A call waits for the earlier calls on its key, and each request for `max_connections`."""
+"""The queue of a client. A call waits for the earlier calls on its keys, and each request for `max_connections`."""
 
 from __future__ import annotations
 
 import asyncio
+import copy
 import enum
 import math
 import threading
@@ -19,18 +20,18 @@ SHORT_WAIT_SECONDS = 0.001
 Access = enum.Enum("Access", ["READ", "INCREMENT", "WRITE"])
 """What a call does with its key. Consecutive reads overlap, and so do consecutive increments."""
 
+ACCESS_BY_TYPE: dict[type, Access] = {Get: Access.READ, Compare: Access.READ, Increment: Access.INCREMENT}
 
-def access_of(operations: Iterable[Operation | Compare]) -> tuple[bytes | None, Access]:
-    """Returns the key of a batch or a transaction if it has only one, and what the operations do with it."""
-    keys, kinds = set(), set()
+
+def access_of(operations: Iterable[Operation | Compare]) -> dict[bytes, Access]:
+    """Returns what a batch or a transaction does with each of its keys."""
+    uses: dict[bytes, Access] = {}
     for operation in operations:
         # The caller reports a wrong type.
-        keys.add(key_bytes(getattr(operation, "key", b"")))
-        kinds.add(type(operation))
-        if len(keys) > 1:
-            return None, Access.WRITE
-    access = Access.READ if kinds <= {Get, Compare} else Access.INCREMENT if kinds == {Increment} else Access.WRITE
-    return next(iter(keys), None), access
+        key, access = key_bytes(getattr(operation, "key", b"")), ACCESS_BY_TYPE.get(type(operation), Access.WRITE)
+        if uses.setdefault(key, access) is not access:
+            uses[key] = Access.WRITE
+    return uses
 
 
 class Place:
@@ -73,46 +74,66 @@ class Turn:
 
 
 class AsyncPlace:
-    """Like `Place`, for a task. It also waits for the earlier calls on `key`, whose last turn is in `turns`."""
+    """Like `Place`, for a task. It also waits for the earlier calls on its keys, whose last turns are in `last`.
 
-    def __init__(self, slots: asyncio.Semaphore, turns: dict[bytes, Turn], key: bytes | None, access: Access) -> None:
-        self._slots, self._turns, self._key = slots, turns, key
-        self._has_slot = False
-        self._turn = Turn(access, None)
-        if key is not None and (last := turns.setdefault(key, self._turn)) is not self._turn:
-            if access is last.access and access is not Access.WRITE:
-                self._turn = last
-            else:
-                self._turn.start = asyncio.Event()
-                turns[key] = last.next = self._turn
-        self._turn.calls += 1
+    A call joins all its turns at once, so it waits only for calls that have started earlier, and none can deadlock.
+    """
+
+    def __init__(self, slots: asyncio.Semaphore, last: dict[bytes, Turn], uses: dict[bytes, Access]) -> None:
+        self._slots, self._last = slots, last
+        self._has_slot, self._served_at = False, -math.inf
+        self.turns: dict[bytes, Turn] = {}
+        self._blocked: list[Turn] = []
+        for key, access in uses.items():
+            turn = last.get(key)
+            if turn is None:
+                turn = Turn(access, None)
+            elif access is not turn.access or access is Access.WRITE:
+                turn.next = Turn(access, asyncio.Event())
+                turn = turn.next
+            turn.calls += 1
+            self.turns[key] = last[key] = turn
+            if turn.start is not None:
+                self._blocked.append(turn)
 
     async def wait(self) -> Waited | None:
         if self._has_slot:
             return None
         queued_at, served_at = time.monotonic(), math.inf
-        if self._turn.start is not None:
-            await self._turn.start.wait()
-            served_at = self._turn.served_at
+        while self._blocked:
+            turn = self._blocked.pop()
+            if turn.start is not None:
+                await turn.start.wait()
+                served_at = turn.served_at
         self._has_slot = await self._slots.acquire()
         has_waited = time.monotonic() > queued_at + SHORT_WAIT_SECONDS
         return Waited(queued_at=queued_at, served_at=served_at) if has_waited else None
 
     def release(self, status: int | None = None) -> None:
-        if status is not None and status < 500 and self._turn.next is not None:
-            self._turn.served_at = time.monotonic()
+        if status is not None and status < 500:
+            self._served_at = time.monotonic()
         if self._has_slot:
             self._has_slot = False
             self._slots.release()
 
+    def hand_over(self) -> AsyncPlace:
+        """Moves the slot and the turns to a new place, for a request that outlasts its call."""
+        place = copy.copy(self)
+        self._has_slot, self.turns = False, {}
+        return place
+
     def leave(self) -> None:
         """Ends the call. If it was canceled while it waited, the later calls still wait for the earlier ones."""
         self.release()
-        turn = self._turn
+        for key, turn in self.turns.items():
+            self._leave_turn(key, turn)
+
+    def _leave_turn(self, key: bytes, turn: Turn) -> None:
         turn.calls -= 1
-        while self._key is not None and turn.start is None and not turn.calls:
+        turn.served_at = max(turn.served_at, self._served_at)
+        while turn.start is None and not turn.calls:
             if turn.next is None or turn.next.start is None:
-                del self._turns[self._key]
+                del self._last[key]
                 return
             turn.next.start.set()
             turn.next.start, turn.next.served_at = None, turn.served_at
