@@ -55,6 +55,17 @@ for (const prefix of ["sessions/", "strong/sessions/"]) {
     });
   });
 
+  test(`a session under ${prefix} is new under another id, and stays ended under its own`, async () => {
+    const store = promised(sessionStore(session, db, { prefix: `${prefix}moved/` }));
+    await store.set("y", { cookie: {}, name: "ada" });
+    const read = Object.defineProperty(await store.get("y"), "req", { value: {} });
+    await store.destroy("y");
+    await store.set("z", read);
+    await store.set("y", read);
+    assert.deepEqual([await store.get("y"), await store.get("z")], [null, { cookie: {}, name: "ada" }]);
+    await store.clear();
+  });
+
   test(`random calls under ${prefix} have the results that they have in memory`, async (context) => {
     let now;
     const start = Date.now();

@@ -1,6 +1,7 @@
 // Compares calls that nobody awaits with a map, through a proxy that reorders their requests.
 
 const assert = require("node:assert/strict");
+const { AsyncResource } = require("node:async_hooks");
 const { test } = require("node:test");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { Dunlin, OutcomeUnknownError } = require("dunlin");
@@ -112,6 +113,65 @@ test("calls within a function keep their order, and do not deadlock", LIMIT, asy
   await db.setStream(a, source);
 });
 
+for (const seed of [1, 2, 3]) {
+  test(`random calls keep their order if functions make some of them, with seed ${seed}`, LIMIT, async (context) => {
+    const [random, delay] = [seeded(seed), seeded(-seed)];
+    const { url } = await proxy(context, () => sleep(delay(8)));
+    const db = new Dunlin(url);
+    const key = `strong/inner/${seed}`;
+    const [actual, expected] = [[], []];
+    let value, result;
+    const start = () => {
+      const [name, [call, apply]] = Object.entries(CALLS)[random(Object.keys(CALLS).length)];
+      [value, result] = apply(value, actual.length);
+      expected.push([name, result]);
+      actual.push(call(db, key, actual.length).then((result) => [name, result]));
+      return actual.at(-1);
+    };
+    for (const step of numbers(15)) {
+      numbers(random(3)).forEach(start);
+      await db.update(`${key}/other`, async () => {
+        const calls = numbers(1 + random(3)).map(start);
+        if (random(2) === 0) await Promise.all(calls);
+        return step;
+      });
+    }
+    assert.deepEqual(await Promise.all(actual), expected);
+  });
+}
+
+test("functions that wait for each other's keys go on without giving up their turns", LIMIT, async (context) => {
+  const db = new Dunlin(NODE);
+  const keys = numbers(3).map((number) => `strong/ring/${number}`);
+  await db.get(keys[0]);
+  // A deadlock would last, because the timer that ends it never fires.
+  const { setTimeout } = globalThis;
+  context.mock.method(globalThis, "setTimeout", (run, ms, ...rest) => setTimeout(ms === 5000 ? nothing : run, ms, ...rest));
+  let arrived = 0, allRun;
+  const running = new Promise((resolve) => (allRun = resolve));
+  const change = (index) => async () => {
+    if (++arrived === keys.length) allRun();
+    await running;
+    await db.batch([1, 2].map((step) => ({ op: "get", key: keys[(index + step) % keys.length] })));
+    return index;
+  };
+  const updates = keys.map((key, index) => db.update(key, change(index)));
+  const [entries] = await Promise.all([db.batch(keys.map((key) => ({ op: "get", key }))), ...updates]);
+  assert.deepEqual(entries.map(valueOf), [0, 1, 2]);
+});
+
+test("a call within a function passes only those reads of a turn that wait for the function", LIMIT, async (context) => {
+  let slow = 0;
+  const { url } = await proxy(context, ({ url }) => url.endsWith("b") && slow-- > 0 && sleep(300));
+  const db = new Dunlin(url);
+  const [a, b] = ["strong/shared/a", "strong/shared/b"];
+  await db.set(b, "old");
+  slow = 1;
+  const update = db.update(a, () => db.set(b, "new").then(() => 1));
+  const [{ siblings }, entries] = await Promise.all([db.siblings(b), db.batch([a, b].map((key) => ({ op: "get", key }))), update]);
+  assert.deepEqual([...siblings, ...entries].map(valueOf), ["old", 1, "new"]);
+});
+
 test("a function that waits for a later call of another task does not deadlock", LIMIT, async () => {
   const db = new Dunlin(NODE);
   const calls = [db.update("circular", async () => (await calls[1])?.value ?? "absent"), db.get("circular")];
@@ -136,4 +196,17 @@ test("a lock refuses its own holder at once, and makes other tasks wait", LIMIT,
   });
   await Promise.all([holder, held.then(() => db.lock(key, () => events.push("other")))]);
   assert.deepEqual([events, await afterwards], [["holder", "other"], "free"]);
+});
+
+test("a job waits for the lock if the holder starts it last, or if it is bound outside", LIMIT, async () => {
+  const db = new Dunlin(NODE);
+  const job = () => db.lock("strong/job", () => "ran");
+  const bound = AsyncResource.bind(job);
+  const jobs = [];
+  await db.lock("strong/job", async () => {
+    jobs.push(bound());
+    await assert.rejects(job(), { code: "lock_held", message: /AsyncResource.bind/ });
+    jobs.push(job());
+  });
+  assert.deepEqual(await Promise.all(jobs), ["ran", "ran"]);
 });

@@ -90,6 +90,10 @@ const SCENARIOS = {
       const [, , changed, , deleted] = await Promise.all(calls);
       equal([changed.value, deleted], [3, null]);
     }
+    const within = () => db.set("ordered", "new").then(() => 1);
+    await Promise.all([db.update("ordered", () => 1), db.set("ordered", "old"), db.update("ordered/other", within)]);
+    equal((await db.get("ordered")).value, "new");
+    await db.deletePrefix("ordered");
     await fails(() => db.lock("strong/again", () => db.lock("strong/again", () => {})), "lock_held");
   },
 

@@ -20,120 +20,144 @@ export type InOrder = <T>(uses: Uses, call: (callBack: CallBack) => Promise<T>, 
 
 const OVERLAPPING: Use[] = ["read", "increment", "decrement"];
 
-/** One call on a key, or consecutive ones that overlap. */
+/** One call on a key, or consecutive ones that overlap. The turns of a key form a queue. */
 interface Turn {
   key: string;
-  /** The use with which further calls can join. */
-  sharedBy?: Use;
-  calls: number;
-  /** Resolves when the earlier turns have ended, with their failures. */
-  start?: Promise<unknown[]>;
-  /** Whether this turn or an earlier one may wait for a function of the caller. */
-  awaitsCaller: boolean;
-  /** Exists once a later turn waits for this one. */
-  ended?: Promise<unknown>;
-  end?: (failure: unknown) => void;
+  use: Use;
+  calls: Set<Call>;
+  previous?: Turn;
+  next?: Turn;
 }
+
+interface Call {
+  turns: Turn[];
+  /** The functions within which the call was made. While they run, they may wait for it. */
+  within: Scope[];
+  /** How many of its turns are not first in their queue. */
+  waits: number;
+  /** The failures of the turns for which it has waited. */
+  failures: unknown[];
+  start?: () => void;
+}
+
+/** One run of a function of the caller. */
+type Scope = { call: Call };
 
 /** Holds only calls in progress. */
 export class KeyOrder {
   readonly #last = new Map<string, Turn>();
-  readonly #clears = new Set<Turn>();
+  readonly #clears = new Map<Call, string>();
+  readonly #running = new Set<Scope>();
 
   /** `outageSince` returns an error if a call that has waited since this time should give up. */
-  constructor(
-    readonly outageSince: (since: number, failures: unknown[]) => unknown,
-    /** The order of the calls within each function that is running. */
-    readonly inner = new Set<KeyOrder>(),
-  ) {}
+  constructor(readonly outageSince: (since: number, failures: unknown[]) => unknown) {}
 
-  readonly run: InOrder = (uses, call, signal) => {
-    if (this.inner.size === 0) return this.#take(uses, call, signal);
-    // Where a call cannot be traced to its function, any call may come from the latest one.
-    const scopes = TRACKS_AWAITS ? (enclosingScopes() as KeyOrder[]) : [...this.inner];
-    const inner = scopes.filter((scope) => this.inner.has(scope)).at(-1);
-    if (!inner) return this.#take(uses, call, signal);
-    // Two functions could wait for each other's keys, so a call within one passes the turns that wait for any.
-    const mustPass = (): boolean => [...uses].some((use) => this.#earlier(...use).some((turn) => turn.awaitsCaller));
-    return inner.#take(uses, (callBack) => (mustPass() ? call(callBack) : this.#take(uses, call, signal)), signal);
-  };
-
-  async #take<T>(uses: Uses, call: (callBack: CallBack) => Promise<T>, signal?: AbortSignal): Promise<T> {
-    const turns: Turn[] = [];
-    for (const [key, use] of uses) turns.push(this.#join(key, use));
+  readonly run: InOrder = async (uses, send, signal) => {
+    const traced = (enclosingScopes() as Scope[]).filter((scope) => this.#running.has(scope));
+    // Where a call cannot be traced to its function, it may come from any that is running.
+    const within = TRACKS_AWAITS || traced.length > 0 ? traced : [...this.#running];
+    const call: Call = { turns: [], within, waits: 0, failures: [] };
     let failure: unknown;
-    const leave = (): void => this.#leave(turns, failure);
-    let start = turns.some((turn) => turn.start) ? Promise.all(turns.map((turn) => turn.start)) : undefined;
+    const leave = (): void => this.#leave(call, failure);
     try {
-      if (start) {
+      for (const [key, use] of uses) {
+        const keys = use === "list" || use === "clear" ? this.#keysWith(key) : [key];
+        if (use === "list") await Promise.all(keys.map((each) => this.run([[each, "read"]], async () => {}, signal)));
+        else for (const each of keys) this.#join(call, each, use);
+        if (use === "clear") this.#clears.set(call, key);
+      }
+      if (call.waits > 0) {
         const since = performance.now();
-        const failures = await abortable(start, signal);
-        start = undefined;
-        const outage = this.outageSince(since, failures.flat());
+        await abortable(new Promise<void>((resolve) => (call.start = resolve)), signal);
+        const outage = this.outageSince(since, call.failures);
         if (outage) throw outage;
       }
-      return await call((callback) => this.#callBack(callback, leave));
+      return await send((callback) => this.#callBack({ call }, callback, leave));
     } catch (error) {
       throw (failure = error);
     } finally {
-      // If a canceled call left at once, the next one would overtake those before it.
-      if (start) void start.then(leave);
-      else afterAbandoned(signal, leave);
+      afterAbandoned(signal, leave);
     }
-  }
+  };
 
-  #callBack<T>(callback: () => T | Promise<T>, leave: () => void): Promise<T> {
-    const inner = new KeyOrder(this.outageSince, this.inner);
+  #callBack<T>(scope: Scope, callback: () => T | Promise<T>, leave: () => void): Promise<T> {
     const timer = setTimeout(leave, MAX_CALLBACK_MS);
-    this.inner.add(inner);
-    return runInScope(inner, callback).finally(() => {
-      this.inner.delete(inner);
+    this.#running.add(scope);
+    return runInScope(scope, callback).finally(() => {
+      this.#running.delete(scope);
       clearTimeout(timer);
     });
   }
 
-  #earlier(key: string, use: Use): Turn[] {
-    const isPrefix = use === "list" || use === "clear";
-    const last = this.#last.get(key);
-    const turns = isPrefix ? [...this.#last.values()].filter((turn) => turn.key.startsWith(key)) : last ? [last] : [];
-    for (const clear of this.#clears) {
-      if (key.startsWith(clear.key) || (isPrefix && clear.key.startsWith(key))) turns.push(clear);
-    }
-    return turns;
+  /** Includes the prefix itself, in whose queue overlapping prefixes meet. */
+  #keysWith(prefix: string): string[] {
+    return [prefix, ...[...this.#last.keys()].filter((key) => key !== prefix && key.startsWith(prefix))];
   }
 
-  #join(key: string, use: Use): Turn {
-    const last = this.#last.get(key);
-    if (last?.sharedBy === use) {
-      last.calls += 1;
-      return last;
+  #join(call: Call, key: string, use: Use): void {
+    if (!this.#last.has(key)) {
+      for (const [clear, prefix] of this.#clears) if (key.startsWith(prefix)) this.#insert(clear, key, "clear");
     }
-    const earlier = this.#earlier(key, use);
-    const awaitsCaller = use === "callback" || earlier.some((turn) => turn.awaitsCaller);
-    const turn: Turn = { key, sharedBy: OVERLAPPING.includes(use) ? use : undefined, calls: 1, awaitsCaller };
-    if (earlier.length > 0) {
-      turn.start = Promise.all(earlier.map(close)).finally(() => {
-        turn.start = undefined;
-        turn.awaitsCaller = use === "callback";
-      });
-    }
-    if (use === "clear") this.#clears.add(turn);
-    else if (use !== "list") this.#last.set(key, turn);
-    return turn;
+    const mayDeadlock = call.within.length > 0 && this.#last.has(key);
+    this.#insert(call, key, use, mayDeadlock ? this.#firstWaitingFor(call, key) : undefined);
   }
 
-  #leave(turns: Turn[], failure: unknown): void {
-    for (let turn = turns.pop(); turn; turn = turns.pop()) {
-      if (--turn.calls > 0) continue;
-      if (this.#last.get(turn.key) === turn) this.#last.delete(turn.key);
-      else this.#clears.delete(turn);
-      turn.end?.(failure);
+  /** Returns the first turn of a key that cannot end before a function within which `call` was made. */
+  #firstWaitingFor(call: Call, key: string): Turn | undefined {
+    const waiting = new Set(call.within.map((scope) => scope.call));
+    const turns = new Set<Turn>();
+    for (const each of waiting) {
+      for (const scope of each.within) if (this.#running.has(scope)) waiting.add(scope.call);
+      for (const turn of each.turns) {
+        if (!turns.has(turn)) turn.next?.calls.forEach((later) => waiting.add(later));
+        turns.add(turn);
+      }
+    }
+    const first = [...turns].find((turn) => turn.key === key && !(turn.previous && turns.has(turn.previous)));
+    if (first) for (const other of first.calls) if (!waiting.has(other)) this.#moveAhead(other, first);
+    return first;
+  }
+
+  /** Takes a call out of a shared turn, so that it is not passed with the others. */
+  #moveAhead(call: Call, turn: Turn): void {
+    turn.calls.delete(call);
+    call.turns.splice(call.turns.indexOf(turn), 1);
+    if (turn.previous) call.waits -= 1;
+    this.#insert(call, turn.key, turn.use, turn);
+    if (call.waits === 0) call.start?.();
+  }
+
+  /** Gives the call a turn before `next`, or at the end of the queue. */
+  #insert(call: Call, key: string, use: Use, next?: Turn): void {
+    const previous = next ? next.previous : this.#last.get(key);
+    let turn = previous;
+    if (turn?.use !== use || !OVERLAPPING.includes(use)) {
+      turn = { key, use, calls: new Set(), previous, next };
+      if (previous) previous.next = turn;
+      else next?.calls.forEach((passed) => (passed.waits += 1));
+      if (next) next.previous = turn;
+      else this.#last.set(key, turn);
+    }
+    turn.calls.add(call);
+    call.turns.push(turn);
+    if (turn.previous) call.waits += 1;
+  }
+
+  #leave(call: Call, failure: unknown): void {
+    this.#clears.delete(call);
+    for (const { key, calls, previous, next } of call.turns.splice(0)) {
+      calls.delete(call);
+      if (calls.size > 0) continue;
+      if (next) next.previous = previous;
+      else if (previous) this.#last.set(key, previous);
+      else this.#last.delete(key);
+      if (previous) previous.next = next;
+      else {
+        for (const later of next?.calls ?? []) {
+          later.failures.push(failure);
+          if (--later.waits === 0) later.start?.();
+        }
+      }
     }
   }
-}
-
-/** Lets no further call join the turn, and resolves when it has ended. */
-function close(turn: Turn): Promise<unknown> {
-  turn.sharedBy = undefined;
-  return (turn.ended ??= new Promise((resolve) => (turn.end = resolve)));
 }

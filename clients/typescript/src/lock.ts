@@ -3,7 +3,7 @@
 import { DunlinError, OutcomeUnknownError, type Schemas } from "./errors.js";
 import type { InOrder } from "./key-order.js";
 import type { Abortable } from "./options.js";
-import { enclosingScopes, runInScope } from "./scope.js";
+import { enclosingScopes, runInScope, running } from "./scope.js";
 import { readJson, type Request, type Transport } from "./transport.js";
 import { ttlOf } from "./values.js";
 import { pause, Semaphore } from "./waiting.js";
@@ -68,9 +68,11 @@ export class Locks {
     if (!Number.isFinite(ttl) || ttl < 1) throw new TypeError("ttl must be a number of at least 1 ms");
     if (wait !== undefined && !(typeof wait === "number" && wait >= 0)) throw new TypeError("wait must be at least 0");
     const held = enclosingScopes().filter((scope) => scope instanceof Holder && scope.key === key) as Holder[];
-    if (held.length > 0 && transport.nodes.clusterId === undefined) await transport.nodes.discover();
-    if (held.some(({ transport: { nodes } }) => nodes.clusterId === transport.nodes.clusterId)) {
-      throw new DunlinError("lock_held", `the caller already holds the lock ${key}, and would wait for itself`);
+    // Nothing tells whether the holder awaits this call, unless its function ends right away.
+    if (held.length > 0) await (transport.nodes.clusterId === undefined ? transport.nodes.discover() : pause(0));
+    if (held.some((holder) => running.has(holder) && holder.transport.nodes.clusterId === transport.nodes.clusterId)) {
+      const remedy = "start a background job after that function, or bind it outside with AsyncResource.bind";
+      throw new DunlinError("lock_held", `this call comes from a function that already holds ${key}: ${remedy}`);
     }
     const holder = new Holder(transport, this.#requests, key, ttl, wait);
     let lease: Lease;

@@ -12,12 +12,13 @@ export interface Storage {
 /** Otherwise, as in a browser, a scope is known only until its function first awaits. */
 export const TRACKS_AWAITS: boolean = storage !== undefined;
 
-const running = new Set<object>();
+/** The scopes whose functions have not ended. */
+export const running = new Set<object>();
 let synchronous: object[] = [];
 
 /** Returns the scopes whose functions have not ended, outermost first. */
 export function enclosingScopes(): object[] {
-  return (storage?.getStore() ?? synchronous).filter((scope) => running.has(scope));
+  return (storage ? (storage.getStore() ?? []) : synchronous).filter((scope) => running.has(scope));
 }
 
 export async function runInScope<T>(scope: object, callback: () => T | Promise<T>): Promise<T> {

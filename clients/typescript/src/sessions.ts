@@ -27,8 +27,8 @@ export class Sessions {
   readonly #db: Dunlin;
   readonly #keys: StoredKeys;
   readonly #ttl: number;
-  /** The results of `get`, and the sessions of requests. */
-  readonly #stored = new WeakMap<object, Stored | undefined>();
+  /** The results of `get`, and the sessions of requests. Under another id, the same object is a new session. */
+  readonly #stored = new WeakMap<object, Map<string, Stored>>();
 
   constructor(db: Dunlin, prefix: string, ttl: number) {
     this.#db = db.unordered();
@@ -38,11 +38,11 @@ export class Sessions {
 
   /** Records that a request has created `session` from `data`, a result of `get`. */
   loaded(session: Session, data: object): void {
-    this.#stored.set(session, this.#stored.get(data));
+    this.#stored.set(session, new Map(this.#stored.get(data)));
   }
 
   get(id: string): Promise<Session | null> {
-    return this.#keys.one(id, "read", async (key) => this.#sessionOf(await this.#read(key)));
+    return this.#keys.one(id, "read", async (key) => this.#sessionOf(id, await this.#read(key)));
   }
 
   #read(key: string): Promise<Version<Session> | null> {
@@ -52,14 +52,14 @@ export class Sessions {
     });
   }
 
-  #sessionOf(version: Version<Session> | null): Session | null {
+  #sessionOf(id: string, version: Version<Session> | null): Session | null {
     // Release 0.5.0 has left a number for each logout.
     if (typeof version?.value !== "object" || !version.value) return null;
     const { value, modified, expiresAt } = version;
     const endsAt = this.#endOf(value, modified.getTime());
     if (endsAt <= Date.now()) return null;
     const keyExpiresAt = expiresAt?.getTime() ?? Infinity;
-    this.#stored.set(value, { lifetime: value.cookie?.originalMaxAge, endsAt, keyExpiresAt });
+    this.#stored.set(value, new Map([[id, { lifetime: value.cookie?.originalMaxAge, endsAt, keyExpiresAt }]]));
     return value;
   }
 
@@ -73,10 +73,10 @@ export class Sessions {
         keyExpiresAt: Date.now() + ttl,
       };
       const write = (ifMatch: "*" | null): Promise<boolean> => succeeds(this.#db.set(key, value, { ttl, ifMatch }));
-      const stored = this.#stored.get(session);
+      const stored = this.#stored.get(session)?.get(id);
       if ((!stored && (await write(null))) || (await write("*"))) {
         // Other objects belong to no request that a logout could overtake.
-        if ("req" in session) this.#stored.set(session, written);
+        if ("req" in session) this.#stored.set(session, new Map(this.#stored.get(session)).set(id, written));
       } else if (stored && Date.now() >= stored.keyExpiresAt) {
         throw new DunlinError("not_found", "the session has ended long before it was saved: regenerate it");
       }
@@ -89,7 +89,7 @@ export class Sessions {
    */
   async touch(id: string, session: Session): Promise<void> {
     const { cookie = {} } = plain({ cookie: session.cookie });
-    const { lifetime: read, endsAt = 0 } = this.#stored.get(session) ?? {};
+    const { lifetime: read, endsAt = 0 } = this.#stored.get(session)?.get(id) ?? {};
     const isRenewal = read !== undefined && Math.abs((read ?? 0) - (cookie.originalMaxAge ?? 0)) <= MAX_DRIFT_MS;
     const value = isRenewal ? { ...cookie, originalMaxAge: read } : cookie;
     const options = { ttl: this.#ttlOf(session) };
@@ -98,7 +98,7 @@ export class Sessions {
       return { ...stored, cookie: value };
     };
     const update = async (key: string): Promise<unknown> =>
-      this.#sessionOf(await this.#read(key)) &&
+      this.#sessionOf(id, await this.#read(key)) &&
       this.#db.update(key, change, { ...options, merge: ([newest]) => newest });
     const patch = [
       { op: "test", path: "/cookie/originalMaxAge", value: read },
@@ -154,8 +154,9 @@ export class Sessions {
   async *#entries(): AsyncGenerator<[string, Session], void> {
     const prefix = this.#keys.folder;
     for await (const listed of this.#db.list<Session>({ prefix })) {
-      const session = this.#sessionOf(hasValue(listed) ? listed : await this.#read(listed.key));
-      if (session) yield [listed.key.slice(prefix.length), session];
+      const id = listed.key.slice(prefix.length);
+      const session = this.#sessionOf(id, hasValue(listed) ? listed : await this.#read(listed.key));
+      if (session) yield [id, session];
     }
   }
 
