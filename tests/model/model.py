@@ -1,7 +1,7 @@
 """A sequential model of one key, written from the reference of the HTTP API.
 
-An operation has the JSON form of `/batch`, with two differences. Its `value` may be bytes. And `context`, `if_match` and
-`if_none_match` hold the `version` of a `Value` in place of its token, or `ABSENT` for the token of a 404.
+An operation has the JSON form of `/batch`, with two differences. Its `value` may be bytes. And `context`, `if_match`
+and `if_none_match` hold the `version` of a `Value` in place of its token, or `ABSENT` for the token of a 404.
 """
 
 from __future__ import annotations
@@ -171,7 +171,7 @@ def _document(value: Value, code: str) -> Any:
 
 
 def _encode(document: Any) -> bytes:
-    """The server keeps the text of a value, so this equals its result only if the values are encoded in the same way."""
+    """The server keeps the text of a value, so the values must be encoded in the same way."""
     data = json.dumps(document, separators=(",", ":")).encode()
     if len(data) > MAX_INLINE_BYTES:
         raise RefusedError(413, "value_too_large")

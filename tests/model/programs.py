@@ -146,7 +146,10 @@ class Generator:
     def transaction(self) -> Step:
         keys = self.keys if self.chance(0.05) else self.strong_keys
         comparisons = [
-            {"key": self.random.choice(keys), **self.random.choice([{"exists": True}, {"exists": False}, {"value": "1"}])}
+            {
+                "key": self.random.choice(keys),
+                **self.random.choice([{"exists": True}, {"exists": False}, {"value": "1"}]),
+            }
             for _ in range(self.random.choice([0, 0, 1, 2]))
         ]
         branches = {name: self.operations(keys, 4, conditions=False) for name in ("ops", "else")}

@@ -53,7 +53,8 @@ class Nodes:
         finally:
             connection.close()
         statuses = re.findall(rb'\{"status":(\d+)', data)[:100]
-        self.recent.append(f"{method} {path[:80]} {headers or ''}: {response.status} {b' '.join(statuses).decode()}"[:500])
+        outcome = f"{response.status} {b' '.join(statuses).decode()}"
+        self.recent.append(f"{method} {path[:80]} {str(headers or '')[:200]}: {outcome}")
         metadata = {name[12:]: value for name, value in fields.items() if name.startswith("dunlin-meta-")}
         return {
             "status": response.status,
@@ -299,8 +300,10 @@ class Run:
             if outcomes is not None and index in outcomes and key not in unread | stopped | too_large:
                 if not self.is_transient(observed, []):
                     assert status == outcomes[index]["status"], f"a repeat of op {index} got {summary(observed)}"
-                    assert observed.get("truncated") or outcomes[index].get("truncated") or (
-                        observed.get("data") == outcomes[index].get("data")
+                    assert (
+                        observed.get("truncated")
+                        or outcomes[index].get("truncated")
+                        or (observed.get("data") == outcomes[index].get("data"))
                     ), f"a repeat of op {index} got another value"
                     continue
             elif is_get and status == 503 and "limit" in observed["problem"]:
@@ -470,7 +473,15 @@ def volume(ops: list[Step], states: list[State]) -> int:
 def is_recorded(op: Step, observed: Observed) -> bool:
     """Returns whether a write with an idempotency key has an outcome, or was too malformed to be part of its batch."""
     code = observed.get("problem", {}).get("code")
-    outcomes = (None, "precondition_failed", "not_incrementable", "not_found", "patch_failed", "test_failed", "siblings")
+    outcomes = (
+        None,
+        "precondition_failed",
+        "not_incrementable",
+        "not_found",
+        "patch_failed",
+        "test_failed",
+        "siblings",
+    )
     return code in (*outcomes, "parameter_invalid") or (code, op["op"]) in TOO_LARGE_RESULTS
 
 
