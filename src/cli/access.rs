@@ -458,7 +458,11 @@ fn remove_credential(admin: &AdminArgs, kind: &str, name: &str) -> Result<()> {
     // The caller may be unable to ask afterwards, and a failure to ask must not prevent the removal.
     let get = |path: &str| admin.request::<Value>(Method::GET, path, None).unwrap_or_default();
     let plural = format!("{kind}s");
-    let listed = get(&format!("/admin/{plural}"));
+    // The audit log would report the listing of any other caller as a second denied request.
+    let caller: Value = admin.request(Method::GET, "/whoami", None)?;
+    let mut grants = caller.get("grants").and_then(Value::as_array).into_iter().flatten();
+    let is_admin = grants.any(|grant| grant.get("role").is_some_and(|role| role == "admin"));
+    let listed = if is_admin { get(&format!("/admin/{plural}")) } else { Value::Null };
     let is_last = listed.get(&plural).and_then(Value::as_array).is_some_and(|all| all.len() == 1);
     let needs_note = is_last && get("/admin/auth").get("enabled") == Some(&Value::Bool(true));
     admin.request::<()>(Method::DELETE, &format!("/admin/{plural}/{}", escaped(name.as_bytes())), None)?;

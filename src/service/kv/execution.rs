@@ -7,6 +7,7 @@ use super::progress::Progress;
 use super::request::{Operation, Write};
 use super::response::{Reply, Response};
 use crate::auth::Caller;
+use dunlin_api::Role;
 use dunlin_core::replication::{Failure, IdempotencyKey};
 use dunlin_model::base::Key;
 use dunlin_runtime::fairness::Permit;
@@ -129,7 +130,12 @@ impl<'a: 'c, 'c, I: ExactSizeIterator<Item = Operation>> Execution<'a, 'c, I> {
         // Unlike `try_acquire`, this does not overtake the operations that are waiting.
         let permit = self.service.batch_permits().acquire(1).now_or_never();
         let progress = match key.as_ref().map_or(Ok(self.idempotency_key), |key| self.order.admit(key, effect)) {
-            Err(refusal) => Progress::refused(refusal),
+            Err(refusal) => {
+                // A client would repeat the operation in vain if it is also forbidden.
+                let role = if effect == Effect::Read { Role::Read } else { Role::Write };
+                let denied = key.as_ref().and_then(|key| self.caller.authorize_key(role, key).err());
+                Progress::refused(denied.map_or(refusal, ServiceError::from))
+            }
             Ok(idempotency_key) if permit.is_none() => self.start_with_permit(operation, idempotency_key),
             Ok(idempotency_key) => Progress::start(self.service, self.caller, operation, idempotency_key),
         };
