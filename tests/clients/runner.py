@@ -100,7 +100,7 @@ class Runner:
     async def next_event(self):
         return (await anext(self.events) if IS_ASYNC else next(self.events)).type
 
-    async def execute(self, times, op, own_client=None, **arguments):
+    async def execute(self, times, /, op, own_client=None, **arguments):
         # `wait_for` may start this coroutine in a later turn of the loop.
         times["started"] = next(CLOCK)
         if own_client is None:
@@ -122,7 +122,7 @@ class Runner:
         times = {"started": next(CLOCK)}
         return {**await self.result(times, **fields), **times, "ended": next(CLOCK)}
 
-    async def result(self, times, deadline_ms=None, **fields):
+    async def result(self, times, /, deadline_ms=None, **fields):
         try:
             work = self.execute(times, **fields)
             if deadline_ms is None:

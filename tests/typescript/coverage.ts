@@ -3,6 +3,15 @@
 import type { FetchResponse, RequestBodyOption } from "openapi-fetch";
 import type { operations } from "./dunlin.js";
 
+type Named<T> = { [Name in keyof T as string extends Name ? never : Name]: T[Name] };
+
+/** A map stays whole. Any other object loses the index signature that admits the fields of later releases. */
+type Declared<T> = [keyof Named<T>] extends [never] ? T : Named<T>;
+
+type UntypedMembers<T, Path extends string> = {
+  [Name in keyof T & string]: Untyped<T[Name], `${Path}.${Name}`>;
+}[keyof T & string];
+
 /** The paths of the parts of `T` that are `unknown`, or are objects without declared members. */
 type Untyped<T, Path extends string> = unknown extends T
   ? Path
@@ -11,7 +20,7 @@ type Untyped<T, Path extends string> = unknown extends T
     : T extends Record<string, never>
       ? Path
       : T extends object
-        ? { [Name in keyof T & string]: Untyped<T[Name], `${Path}.${Name}`> }[keyof T & string]
+        ? UntypedMembers<Declared<T>, Path>
         : never;
 
 type Result<Id extends keyof operations> = FetchResponse<operations[Id], {}, `${string}/${string}`>;

@@ -133,7 +133,7 @@ def test_task_of_the_holder_waits_and_is_told_who_holds_the_lock(cluster: Cluste
         async with AsyncClient(cluster.urls) as client:
             async with client.lock(key):
                 patient = asyncio.create_task(take(client, TIMEOUT_SECONDS))
-                with pytest.raises(errors.LockHeld, match="task or thread that started this one"):
+                with pytest.raises(errors.LockHeld, match="has started this one"):
                     await asyncio.create_task(take(client, 0.05))
             await patient
 

@@ -178,7 +178,7 @@ fn revocation_is_not_confirmed_while_a_silent_node_may_serve_sloppy_keys() {
     let sloppy = request(Method::PUT, "/admin/namespaces/cart/", &json!({"sloppy": true}));
     assert!(send_as(&a, &root, sloppy).status.is_success());
     let id = token["id"].as_str().unwrap();
-    let revoke = Request::raw(Method::DELETE, &format!("/admin/tokens/{id}"));
+    let revoke = Request::raw(Method::DELETE, format!("/admin/tokens/{id}"));
 
     c.signal(Signal::STOP);
     let problem = expect_problem(504, "outcome_unknown", send_as(&a, &root, revoke.clone()));

@@ -89,8 +89,8 @@ class Lock:
     def _timeout_error(self) -> errors.LockHeld:
         if self._holders():
             return errors.LockHeld(
-                f"the task or thread that started this one holds the lock {shown_key(self._key)}: locks are not "
-                "reentrant, and asyncio.wait_for starts a task before Python 3.12"
+                f"another client, task or thread holds the lock {shown_key(self._key)}, and has started this one: "
+                "locks are not reentrant, and asyncio.wait_for starts a task before Python 3.12"
             )
         return errors.LockHeld(f"another client holds the lock {shown_key(self._key)}")
 
