@@ -36,7 +36,7 @@ type AllUntyped = {
 type FreeForm =
   | `get_layout.data.layout.${string}`
   | `${string}.data.staged.changes.${string}`
-  | "patch_value.body"
+  | `patch_value.body${"" | `.${string}`}`
   | `${"run_batch.body.ops" | `run_txn.body.${"if" | "then" | "else"}`}.value`
   | `${"export_credentials.data" | "import_credentials.body" | "complete_restore.body"}.${string}.${string}`
   | `compat_${"lock" | "unlock"}.${"body" | "error"}.${string}`
