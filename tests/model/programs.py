@@ -84,7 +84,7 @@ class Generator:
         makers = [self.single, self.batch, self.transaction, self.interactive, self.lock, self.expiry, self.long_list]
         program = [make() for make in self.random.choices(makers, [30, 25, 20, 8, 6, 2, 2], k=steps)]
         at = self.random.randrange(steps)
-        program[at:at] = self.full_response()
+        program[at:at] = self.full_response() if self.seed % 3 else self.writes_after_full_response()
         return program
 
     def value(self) -> bytes | Blob:
@@ -175,6 +175,14 @@ class Generator:
         keys = [Key("partition/", b"%d" % number) for number in range(MAX_TRANSACTION_KEYS + extra)]
         ops = [{"op": "increment", "key": key} for key in keys]
         return {"step": "transaction", "if": [], "ops": ops, "else": [], "sends": self.sends()}
+
+    def writes_after_full_response(self) -> list[Step]:
+        """Returns steps that end with a batch on one key, whose writes run once the response is exactly full."""
+        key = Key(self.random.choice(["eventual/", "strong/", "history/"]), b"filler")
+        put = {"op": "put", "key": key, "value": Blob(MAX_INLINE_BYTES, b"x", b'{"n":10,"pad":"', b'"}')}
+        gets = [{"op": "get", "key": key}] * (MAX_RESPONSE_VALUE_BYTES // MAX_INLINE_BYTES)
+        writes = [{"op": "patch", "key": key, "value": '{"n":20}'}, {"op": "increment", "key": key, "field": "/n"}]
+        return [{"step": "single", "ops": [put], "sends": 0}, {"step": "batch", "ops": gets + writes, "sends": 0}]
 
     def full_response(self) -> list[Step]:
         """Returns steps that end with a batch whose response has a few bytes of room for its random operations."""
