@@ -45,7 +45,8 @@ func main() {
 	}
 	batch := result(api.KvAPI.RunBatch(ctx).Batch(openapi.Batch{Ops: write("json")}).Execute())
 	check(batch.Results[1].GetValue() == `{"n":1}` && string(read("json")) == `{"n":1}`, batch)
-	patch := []map[string]any{{"op": "add", "path": "/n", "value": 2}}
+	member := func(value any) *any { return &value }
+	patch := []map[string]*any{{"op": member("add"), "path": member("/n"), "value": member(2)}}
 	check(string(result(api.KvAPI.PatchValue(ctx, "json").RequestBody(patch).Execute())) == `{"n":2}`, "the patch differs")
 
 	// A batch sets a content type and writes an empty value, and a long poll replaces a watch.
